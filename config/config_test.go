@@ -217,17 +217,17 @@ log: {level: debug, format: console, slow_commands: 2s}
 		VIP: []VIP{
 			{
 				Name: "a", Interface: "eth0", Addresses: []netip.Addr{ip("10.0.0.100"), ip("10.0.0.101")}, RouterID: 51, Priority: 100,
-				AdvertInterval: second, Version: 2, Password: "0123", Preempt: true, Checksum: Pseudo,
+				AdvertInterval: second, Version: 2, Password: "0123", Preempt: true, Checksum: ChecksumPseudo,
 			},
 			{
 				Name: "b", Interface: "eth7", Addresses: []netip.Addr{ip("fe80::100"), ip("2001:db8::1")}, RouterID: 51, Priority: 200,
 				AdvertInterval: second / 10, Version: 3, Source: ip("fe80::1"), Peers: []netip.Addr{ip("fe80::1"), ip("fe80::2")},
-				Preempt: true, PreemptDelay: 5 * second, PreferLocalMaster: 54, Checksum: Pseudo,
+				Preempt: true, PreemptDelay: 5 * second, PreferLocalMaster: 54, Checksum: ChecksumPseudo,
 				NotifyMaster: Command{"/bin/notify", "two words"}, NotifyBackup: Command{"/bin/notify", "backup"}, NotifyFault: Command{}, NotifyStop: Command{},
 			},
 			{
 				Name: "c", Interface: "eth1", Addresses: []netip.Addr{ip("10.0.0.102")}, RouterID: 51, Priority: 100,
-				AdvertInterval: second, Version: 3, Checksum: Plain,
+				AdvertInterval: second, Version: 3, Checksum: ChecksumPlain,
 			},
 		},
 		Log: Log{Level: "debug", Format: "console", Slow: Duration(2e9)},

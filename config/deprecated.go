@@ -68,3 +68,9 @@ const ByMaster = AckMaster
 
 // Deprecated: use [AckAll].
 const ByAll = AckAll
+
+// Deprecated: use [ChecksumPseudo].
+const Pseudo = ChecksumPseudo
+
+// Deprecated: use [ChecksumPlain].
+const Plain = ChecksumPlain

@@ -38,8 +38,8 @@ type Checksum string
 
 // The checksum forms for VRRP version 3 over IPv4.
 const (
-	Pseudo Checksum = "pseudo" // includes a pseudo-header, as in RFC 5798 and all keepalived versions
-	Plain  Checksum = "plain"  // covers only the message, as in RFC 9568
+	ChecksumPseudo Checksum = "pseudo" // includes a pseudo-header, as in RFC 5798 and all keepalived versions
+	ChecksumPlain  Checksum = "plain"  // covers only the message, as in RFC 9568
 )
 
 // Command is an executable and its arguments, run without a shell. An empty Command runs nothing.
@@ -50,7 +50,7 @@ type Command []string
 func DefaultVIP() VIP {
 	return VIP{
 		Priority: 100, AdvertInterval: Duration(time.Second), Version: 2,
-		Preempt: true, Checksum: Pseudo,
+		Preempt: true, Checksum: ChecksumPseudo,
 	}
 }
 
@@ -96,7 +96,7 @@ func (d *loader) checkVIP(i int, v *VIP) {
 	}
 	checkRange(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
 	checkRange(d, vipKey(i, "priority"), v.Priority, 1, 255)
-	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, Pseudo, Plain)
+	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, ChecksumPseudo, ChecksumPlain)
 	notify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
 			d.errorf(vipKey(i, name), "must begin with the program to run")
@@ -131,7 +131,7 @@ func (d *loader) checkVRRPVersion(i int, v *VIP) {
 	if len(v.Password) > 8 {
 		d.errorf(password, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
 	}
-	if v.Checksum == Plain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
+	if v.Checksum == ChecksumPlain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
 		d.errorf(vipKey(i, "checksum"), "applies only to VRRP version 3 over IPv4; remove it")
 	}
 }

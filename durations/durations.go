@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Edges are the inclusive upper bounds of the buckets. An extra bucket counts longer durations.
-var Edges = [...]time.Duration{
+// BucketBounds are the inclusive upper bounds of the buckets. An extra bucket counts longer durations.
+var BucketBounds = [...]time.Duration{
 	50 * time.Microsecond, 100 * time.Microsecond, 200 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2 * time.Millisecond, 5 * time.Millisecond,
 	10 * time.Millisecond, 20 * time.Millisecond, 50 * time.Millisecond,
@@ -19,7 +19,7 @@ var Edges = [...]time.Duration{
 // bucketIndex returns the index of the bucket that counts d.
 func bucketIndex(d time.Duration) int {
 	i := 0 // linear search, because most durations are short
-	for i < len(Edges) && d > Edges[i] {
+	for i < len(BucketBounds) && d > BucketBounds[i] {
 		i++
 	}
 	return i
@@ -27,9 +27,9 @@ func bucketIndex(d time.Duration) int {
 
 // Counts is a distribution of durations. The zero value is empty.
 type Counts struct {
-	Each    [len(Edges) + 1]uint64 `json:"-"` // count per bucket
-	Count   uint64                 `json:"count"`
-	Seconds float64                `json:"seconds"` // sum of all durations
+	Each    [len(BucketBounds) + 1]uint64 `json:"-"` // count per bucket
+	Count   uint64                        `json:"count"`
+	Seconds float64                       `json:"seconds"` // sum of all durations
 }
 
 // Add counts one duration.
@@ -62,25 +62,25 @@ func (c Counts) Since(earlier Counts) Counts {
 // a uniform distribution within a bucket. It returns 0 if c is empty.
 func (c Counts) Quantile(q float64) time.Duration {
 	rank, before := q*float64(c.Count), 0.0
-	for i, n := range c.Each[:len(Edges)] {
+	for i, n := range c.Each[:len(BucketBounds)] {
 		if n > 0 && before+float64(n) >= rank {
 			from := time.Duration(0)
 			if i > 0 {
-				from = Edges[i-1]
+				from = BucketBounds[i-1]
 			}
-			return from + time.Duration((rank-before)/float64(n)*float64(Edges[i]-from))
+			return from + time.Duration((rank-before)/float64(n)*float64(BucketBounds[i]-from))
 		}
 		before += float64(n)
 	}
 	if c.Count == 0 {
 		return 0
 	}
-	return Edges[len(Edges)-1]
+	return BucketBounds[len(BucketBounds)-1]
 }
 
 // Histogram is a distribution of durations that is safe for concurrent use.
 type Histogram struct {
-	buckets [len(Edges) + 1]atomic.Uint64
+	buckets [len(BucketBounds) + 1]atomic.Uint64
 	nanos   atomic.Int64
 }
 

@@ -2,6 +2,8 @@ package handover
 
 import (
 	"crypto/tls"
+	"net"
+	"os"
 	"time"
 )
 
@@ -22,3 +24,6 @@ func (l *Line) Within(d time.Duration) { l.SetTimeout(d) }
 
 // Deprecated: use [Socket.Restore].
 func (s *Socket) Make() (fd int, err error) { return s.Restore() }
+
+// Deprecated: use [DupListener].
+func Copy(ln *net.TCPListener) *os.File { return DupListener(ln) }

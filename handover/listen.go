@@ -25,9 +25,9 @@ func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, addre
 	return ln.(*net.TCPListener), nil
 }
 
-// Copy returns a duplicate of a listening socket, which the caller must close. It returns nil if ln
+// DupListener returns a duplicate of a listening socket, which the caller must close. It returns nil if ln
 // is nil or cannot be duplicated.
-func Copy(ln *net.TCPListener) *os.File {
+func DupListener(ln *net.TCPListener) *os.File {
 	if ln == nil {
 		return nil
 	}

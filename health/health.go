@@ -201,7 +201,7 @@ func (s *Server) Inherit(f *os.File) {
 
 // ListenerFile returns a duplicate of the listening socket, or nil if there is none. The caller
 // must close it.
-func (s *Server) ListenerFile() *os.File { return handover.Copy(s.listener.Load()) }
+func (s *Server) ListenerFile() *os.File { return handover.DupListener(s.listener.Load()) }
 
 // listenAndServe serves until ctx is done or the listener fails.
 func (s *Server) listenAndServe(ctx context.Context) error {

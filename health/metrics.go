@@ -138,7 +138,7 @@ func (out metricSink) emit(kind prometheus.ValueType, name, help string, value f
 func (out metricSink) histogram(name, help string, c durations.Counts, labels ...string) {
 	desc, values := newDesc(name, help, labels)
 	buckets, n := make(map[float64]uint64), uint64(0)
-	for i, edge := range durations.Edges {
+	for i, edge := range durations.BucketBounds {
 		n += c.Each[i]
 		buckets[edge.Seconds()] = n
 	}

@@ -138,7 +138,7 @@ func (l *replyHandler) sendAckRequests() {
 // shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
 // Polling continues while the master is fenced, because the failover may be aborted.
 func (acks *ackTracker) shouldPoll(now time.Time) bool {
-	return acks.needsPoll && !acks.backend.view.Overtakes(acks.view, now)
+	return acks.needsPoll && !acks.backend.view.MayHaveReplaced(acks.view, now)
 }
 
 // startRequest sets up the next ack request if one is due, and reports whether it did.
@@ -175,7 +175,7 @@ func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error
 		l.rateLimited(logKeyAckFailed, l.log.Error()).Str("master", backend.master.name).Str("node", v.Master).Str("reason", err.Error()).
 			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + ackChannel)
 	}
-	valid := err == nil && !backend.freshView(time.Now()).Overtakes(v, time.Now())
+	valid := err == nil && !backend.freshView(time.Now()).MayHaveReplaced(v, time.Now())
 	if !valid {
 		acks.retryAt = l.now.Add(ackWaitTimeout)
 	}

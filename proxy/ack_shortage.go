@@ -75,7 +75,7 @@ func guardsWrites(cfg config.Listener) bool {
 // no Sentinel lists also count in WAIT, so "all" takes the master's own replica count into account.
 func (lis *listener) requiredReplicas(v *sentinel.View) int {
 	if lis.cfg.Acknowledge == config.AckAll {
-		return max(1, countLinkedReplicas(v), v.Attached())
+		return max(1, countLinkedReplicas(v), v.AttachedReplicas())
 	}
 	return max(1, int(lis.cfg.Acknowledge))
 }

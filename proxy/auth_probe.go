@@ -177,7 +177,7 @@ func (l *holdManager) checkAuthProbeStall(backend *backend) {
 	case probe.upstream == nil || l.now.Sub(probe.sentAt) < stallThreshold:
 	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // the node replied on another connection
 		l.abortAuthProbe(backend)
-	case backend.master.tracker.Affirmed(backend.view, probe.sentAt):
+	case backend.master.tracker.VerifiedSince(backend.view, probe.sentAt):
 		l.placement.pruneSpares(backend, true)
 		l.abortAuthProbe(backend)
 	default:

@@ -15,7 +15,7 @@ type localHandler struct{ *loop }
 // process the command further, and ok is false if the session must wait.
 func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok bool) {
 	switch {
-	case k == command.Replica:
+	case k == command.Replication:
 		return true, l.requests.handleSpecial(s, k, frame)
 	case k == command.Auth && s.listener.cfg.Password != "" && !s.state.InMulti():
 		if s.stallIfPending() {
@@ -28,7 +28,7 @@ func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (hand
 		return false, false
 	case k == command.Select:
 		return l.handleSelect(s, frame)
-	case k == command.Hello && s.listener.cfg.Password == "" && len(frame) <= command.LongestLabel:
+	case k == command.Hello && s.listener.cfg.Password == "" && len(frame) <= command.MaxLabelSize:
 		if login, errReply := command.ParseLogin(k, frame); errReply == "" && !login.Given {
 			return l.handleHello(s, login)
 		}

@@ -35,7 +35,7 @@ func (env *testEnv) makeMasterStale(replica string) {
 	env.sentinel.Publish("+selected-slave", strings.Join([]string{"slave", replica, host, port, "@", masterName, oldHost, oldPort}, " "))
 	eventually(env.t, "the master to become stale", func() bool {
 		v := env.tracker.View()
-		return v.State == sentinel.Fenced && v.Overtakes(v, time.Now())
+		return v.State == sentinel.Fenced && v.MayHaveReplaced(v, time.Now())
 	})
 }
 

@@ -245,9 +245,9 @@ func clientSamples(l *loop) map[string]clientSample {
 		"client": command.Client, "multi": command.Multi, "exec": command.Exec, "discard": command.Discard,
 		"watch": command.Watch, "unwatch": command.Unwatch, "subscribe": command.Subscribe,
 		"unsubscribe": command.Unsubscribe, "monitor": command.Monitor, "reset": command.Reset, "quit": command.Quit,
-		"readonly": command.Readonly, "readwrite": command.Readwrite, "web": command.Web, "replica": command.Replica,
+		"readonly": command.Readonly, "readwrite": command.Readwrite, "web": command.HTTP, "replica": command.Replication,
 		"wait": command.Wait, "script": command.Script, "null-exec": command.NullExec, "prove": command.VerifyRole,
-		"replies": command.ClientReply, "own": command.Internal, "poison": command.Poison, "answer": command.LocalReply,
+		"replies": command.ClientReply, "own": command.Internal, "poison": command.AbortMarker, "answer": command.LocalReply,
 	} {
 		add("kind/"+name, func(s *session) { push(s, pendingEntry{kind: v}, get) })
 	}

@@ -41,7 +41,7 @@ func (s *session) isQuiescing(now time.Time) bool {
 func (p *Proxy) ListenerFiles() map[string]*os.File {
 	all := map[string]*os.File{}
 	for _, lis := range p.listeners {
-		if f := handover.Copy(lis.socket.Load()); f != nil {
+		if f := handover.DupListener(lis.socket.Load()); f != nil {
 			all[lis.cfg.Address] = f
 		}
 	}

@@ -261,7 +261,7 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 		for i := p.head; i < len(p.entries); i++ {
 			switch e := &p.entries[i]; e.kind {
 			case command.LocalReply:
-			case command.Poison:
+			case command.AbortMarker:
 				s.recordAborted(e.kind, false)
 				e.kind = command.LocalReply
 			case command.VerifyRole, command.Internal:

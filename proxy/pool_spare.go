@@ -21,7 +21,7 @@ const (
 )
 
 // sharedLabel is the label of every shared connection: the client name "holdfast".
-var sharedLabel = command.Named("holdfast")
+var sharedLabel = command.NameLabel("holdfast")
 
 // find returns a spare with key k, preferably one with the given label.
 func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {

@@ -67,7 +67,7 @@ type viewSource interface {
 	Reason() string
 	DownAfter() time.Duration
 	Doubt(v *sentinel.View, reason string)
-	Affirmed(v *sentinel.View, after time.Time) bool
+	VerifiedSince(v *sentinel.View, after time.Time) bool
 	HadStream(id, before uint64) bool
 	CheckReplica(ctx context.Context, addr string, info map[string]string) error
 	CatchUp()

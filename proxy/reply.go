@@ -122,7 +122,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 	case command.NullExec:
 		u.applyNullExec(e, typ)
 		return false
-	case command.Poison:
+	case command.AbortMarker:
 		e.kind = command.LocalReply
 		return false
 	case command.VerifyRole:

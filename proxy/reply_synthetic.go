@@ -118,7 +118,7 @@ func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
 	if s.state.InMulti() && s.upstream != nil {
 		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
 		// refused command, so the transaction is replayed, with the refusal, on a new connection.
-		s.state.RecordRejected(command.Replica)
+		s.state.RecordRejected(command.Replication)
 		s.upstream.setState(upstreamDraining)
 	}
 	if s.pending == nil {

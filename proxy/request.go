@@ -238,7 +238,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 	switch {
 	case k == command.Quit:
 		return l.handleQuit(s)
-	case k == command.Web:
+	case k == command.HTTP:
 		return l.rejectHTTP(s)
 	case !s.auth.authenticated:
 		return l.local.handleUnauthenticated(s, k, frame)
@@ -284,7 +284,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 	blocksPipeline := false
 	switch k {
-	case command.Replica:
+	case command.Replication:
 		if s.stallIfPending() {
 			return false
 		}

@@ -51,7 +51,7 @@ const reasonBlackholed = "the connection delivers no data, although the node res
 // although new connections reach the node. This happens when a firewall restarts or this machine's
 // address changes.
 func (u *upstream) isBlackholed(since time.Time) bool {
-	return tcpRetransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.Affirmed(u.view, since.Add(time.Second))
+	return tcpRetransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second))
 }
 
 // isIdle reports whether no session uses the upstream.

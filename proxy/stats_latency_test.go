@@ -9,12 +9,12 @@ import (
 
 // countSlowerThan returns how many samples in c took longer than d.
 func countSlowerThan(c durations.Counts, d time.Duration) (n uint64) {
-	for i, edge := range durations.Edges {
+	for i, edge := range durations.BucketBounds {
 		if edge > d {
 			n += c.Each[i]
 		}
 	}
-	return n + c.Each[len(durations.Edges)]
+	return n + c.Each[len(durations.BucketBounds)]
 }
 
 // TestLatencySeparatesHoldFromNodeTime checks that hold time counts toward a command's total

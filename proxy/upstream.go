@@ -239,7 +239,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 			u.readPending, u.throttled = false, false
 		}
 		v := u.backend.freshView(time.Now())
-		u.staleMaster = v != u.view && v.Overtakes(u.view, time.Now())
+		u.staleMaster = v != u.view && v.MayHaveReplaced(u.view, time.Now())
 		switch {
 		case u.shared != nil:
 			l.handleSharedReplies(u, l.buf[:start+n], start)

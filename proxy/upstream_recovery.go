@@ -245,7 +245,7 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 		if tx == txQueued {
 			// Redis aborts a transaction if it refuses one of its commands, so the next node must
 			// be made to abort this one. The synthetic reply replaces that node's error.
-			rebuilt.push(pendingEntry{kind: command.Poison, arg: uint16(reply)}, command.Abort)
+			rebuilt.push(pendingEntry{kind: command.AbortMarker, arg: uint16(reply)}, command.Abort)
 			return
 		}
 		rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(reply)}, nil)
@@ -258,7 +258,7 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	case e.kind == command.LocalReply:
 		e.arg = arg
 		rebuilt.push(e, nil) // the command that it replies to is never resent
-	case e.kind == command.Poison:
+	case e.kind == command.AbortMarker:
 		e.arg = arg
 		rebuilt.push(e, cmd)
 	case e.kind == command.Internal:
@@ -340,7 +340,7 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 func (l *replyHandler) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
 	switch {
-	case tracker.Affirmed(u.view, u.closedAt):
+	case tracker.VerifiedSince(u.view, u.closedAt):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)

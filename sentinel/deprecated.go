@@ -3,6 +3,7 @@ package sentinel
 import (
 	"cmp"
 	"encoding/json"
+	"time"
 
 	"holdfast/config"
 	"holdfast/node"
@@ -57,3 +58,15 @@ func (g *Group) Occupy(address string) { g.AddListenAddress(address) }
 
 // Deprecated: use [ReplicaSelector].
 type Deputy = ReplicaSelector
+
+// Deprecated: use [Group.BlockSwitchovers].
+func (g *Group) BarSwitchovers() (allow func(), err error) { return g.BlockSwitchovers() }
+
+// Deprecated: use [Tracker.VerifiedSince].
+func (t *Tracker) Affirmed(v *View, after time.Time) bool { return t.VerifiedSince(v, after) }
+
+// Deprecated: use [View.AttachedReplicas].
+func (v *View) Attached() int { return v.AttachedReplicas() }
+
+// Deprecated: use [View.MayHaveReplaced].
+func (v *View) Overtakes(w *View, now time.Time) bool { return v.MayHaveReplaced(w, now) }

@@ -110,9 +110,9 @@ func (s *ReplicaSelector) CatchUp() {}
 // Alert returns an Alert that is never on, because another replica takes over immediately.
 func (s *ReplicaSelector) Alert() *Alert { return s.noAlert }
 
-// Affirmed reports whether v is current and a probe that started after the given time has verified
+// VerifiedSince reports whether v is current and a probe that started after the given time has verified
 // its replica.
-func (s *ReplicaSelector) Affirmed(v *View, after time.Time) bool {
+func (s *ReplicaSelector) VerifiedSince(v *View, after time.Time) bool {
 	a := s.verified.Load()
 	return s.View() == v && a.seq == v.Seq && a.startedAt.After(after)
 }

@@ -142,7 +142,7 @@ func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
 		n := 0
 		for !done.Load() {
 			for v, since := s.View(), time.Now(); s.View() == v && !done.Load(); {
-				if s.Affirmed(v, since) {
+				if s.VerifiedSince(v, since) {
 					n++
 				}
 			}
@@ -155,6 +155,6 @@ func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
 	}
 	done.Store(true)
 	if n := <-wrong; n > 0 {
-		t.Errorf("Affirmed returned true %d times for a replica that failed its probe", n)
+		t.Errorf("VerifiedSince returned true %d times for a replica that failed its probe", n)
 	}
 }

@@ -84,10 +84,10 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	return s.run(ctx)
 }
 
-// BarSwitchovers blocks new switchovers until allow is called. It fails if one is in progress. A
+// BlockSwitchovers blocks new switchovers until allow is called. It fails if one is in progress. A
 // switchover's fence applies only to this process, so a successor must not start serving during
 // one.
-func (g *Group) BarSwitchovers() (allow func(), err error) {
+func (g *Group) BlockSwitchovers() (allow func(), err error) {
 	unlock := func(names []string) {
 		for _, name := range names {
 			g.trackers[name].switchoverMu.Unlock()

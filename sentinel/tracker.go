@@ -128,9 +128,9 @@ func (t *Tracker) Doubt(v *View, reason string) {
 	}
 }
 
-// Affirmed reports whether v is current and a probe that started after the given time has verified
+// VerifiedSince reports whether v is current and a probe that started after the given time has verified
 // that its master is the same process and still has the role.
-func (t *Tracker) Affirmed(v *View, after time.Time) bool {
+func (t *Tracker) VerifiedSince(v *View, after time.Time) bool {
 	s := t.snapshot.Load()
 	return t.View() == v && s.View.Seq == v.Seq && s.Affirmed.After(after)
 }

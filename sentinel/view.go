@@ -64,17 +64,17 @@ type View struct {
 // They are updated every second. The call costs an atomic load.
 func (v *View) Replicas() []Replica { return v.stats.Load().Replicas }
 
-// Attached returns the number of replicas that Master reports, including those that the Sentinels
+// AttachedReplicas returns the number of replicas that Master reports, including those that the Sentinels
 // do not list (replica-announced no). It is updated together with Replicas.
-func (v *View) Attached() int { return v.stats.Load().AttachedReplicas }
+func (v *View) AttachedReplicas() int { return v.stats.Load().AttachedReplicas }
 
 // Serving reports whether commands may be sent to Master.
 func (v *View) Serving() bool { return v.State == Serving }
 
-// Overtakes reports whether, at time now, a node other than the master of the older View w may have
+// MayHaveReplaced reports whether, at time now, a node other than the master of the older View w may have
 // been promoted. From then on, that master's reply to a write is not an acknowledgement, because
 // the next master may never see the write.
-func (v *View) Overtakes(w *View, now time.Time) bool {
+func (v *View) MayHaveReplaced(w *View, now time.Time) bool {
 	return v.Master != w.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
 }
 

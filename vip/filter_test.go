@@ -82,7 +82,7 @@ func TestRejections(t *testing.T) {
 		{noPassword, func(fc *filterCase) { fc.vip.AdvertInterval *= 2 }, badInterval, "the sender's advert_interval is 1s, but this node's is 2s"},
 		{v3, func(fc *filterCase) { fc.vip.AdvertInterval *= 2 }, "", ""},
 		{v3, func(fc *filterCase) {
-			fc.packet.data = advert{3, 51, 1, 0, fc.vip.Addresses, "", ""}.encode(config.Pseudo, fc.packet.from, fc.packet.to)
+			fc.packet.data = advert{3, 51, 1, 0, fc.vip.Addresses, "", ""}.encode(config.ChecksumPseudo, fc.packet.from, fc.packet.to)
 		}, badInterval, "the sender's advert_interval is 0"},
 
 		{withPassword, func(fc *filterCase) { fc.vip.Addresses = parseAddrs("10.77.0.101", "10.77.0.100") }, "", ""},
@@ -90,7 +90,7 @@ func TestRejections(t *testing.T) {
 		{withPassword, func(fc *filterCase) { fc.vip.Addresses = parseAddrs("10.77.0.100", "10.77.0.101", "10.77.0.102") }, badAddresses, "10.77.0.102 is missing from the sender's address list (length 2)"},
 		{withPassword, func(fc *filterCase) { fc.vip.Addresses = parseAddrs("10.77.0.100", "10.77.0.102") }, badAddresses, "10.77.0.102 is missing from the sender's address list (length 2)"},
 		{v3, func(fc *filterCase) {
-			fc.packet.data = advert{3, 51, 1, time.Second, nil, "", ""}.encode(config.Pseudo, fc.packet.from, fc.packet.to)
+			fc.packet.data = advert{3, 51, 1, time.Second, nil, "", ""}.encode(config.ChecksumPseudo, fc.packet.from, fc.packet.to)
 		}, badAddresses, "10.77.0.100 is missing from the sender's address list (length 0)"},
 	} {
 		d := capturedPackets(t)[c.packet]

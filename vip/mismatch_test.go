@@ -34,7 +34,7 @@ func TestConfigMismatchIsReported(t *testing.T) {
 		"source": {fastUnicast, func(v *config.VIP, _ *lan.KeepalivedConfig) {
 			v.Peers = []netip.Addr{netip.MustParseAddr("10.78.0.99")}
 		}, badSource},
-		"checksum": {fastMulticast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.Checksum = config.Plain }, ""},
+		"checksum": {fastMulticast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.Checksum = config.ChecksumPlain }, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,7 +92,7 @@ func sendFlood(packets int) error {
 		return err
 	}
 	data := advert{version: 3, routerID: 51, priority: 250, interval: 100 * time.Millisecond, addresses: []netip.Addr{virtualAddr4}}.
-		encode(config.Pseudo, netip.MustParseAddr("10.78.0.200"), multicastGroup4)
+		encode(config.ChecksumPseudo, netip.MustParseAddr("10.78.0.200"), multicastGroup4)
 	data[6] ^= 0xff
 	for range packets {
 		if err := unix.Sendto(fd, data, 0, &unix.SockaddrInet4{Addr: multicastGroup4.As4()}); err != nil {

@@ -84,7 +84,7 @@ func (a advert) encode(mode config.Checksum, from, to netip.Addr) []byte {
 		binary.BigEndian.PutUint16(b[4:], uint16(a.interval/centisecond)&intervalMask)
 	}
 	headerSum := uint32(0)
-	if a.version == 3 && (from.Is6() || mode == config.Pseudo) {
+	if a.version == 3 && (from.Is6() || mode == config.ChecksumPseudo) {
 		headerSum = pseudoHeaderSum(from, to, len(b))
 	}
 	binary.BigEndian.PutUint16(b[6:], ^foldChecksum(headerSum+sumWords(b)))

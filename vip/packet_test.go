@@ -97,7 +97,7 @@ func TestKeepalivedPackets(t *testing.T) {
 		if a.checksumForm == checksumMulticastHeader {
 			to = multicastGroup4
 		}
-		if b := got.encode(config.Pseudo, d.from, to); !bytes.Equal(b, d.data) {
+		if b := got.encode(config.ChecksumPseudo, d.from, to); !bytes.Equal(b, d.data) {
 			t.Errorf("%s: encode =\n%x\nwant\n%x", name, b, d.data)
 		}
 	}
@@ -121,7 +121,7 @@ func TestDecodeDetectsBitFlips(t *testing.T) {
 func TestPlainChecksum(t *testing.T) {
 	d := capturedPackets(t)["v3"]
 	a, _ := decode(d)
-	d.data = a.encode(config.Plain, d.from, d.to)
+	d.data = a.encode(config.ChecksumPlain, d.from, d.to)
 	if sum := binary.BigEndian.Uint16(d.data[6:]); foldChecksum(sumWords(d.data)) != 0xffff {
 		t.Errorf("checksum %#x is not the message-only checksum", sum)
 	}
@@ -134,7 +134,7 @@ func TestPlainChecksum(t *testing.T) {
 	}
 	packet6 := capturedPackets(t)["v3-ipv6"]
 	a, _ = decode(packet6)
-	if b := a.encode(config.Plain, packet6.from, packet6.to); !bytes.Equal(b, packet6.data) {
+	if b := a.encode(config.ChecksumPlain, packet6.from, packet6.to); !bytes.Equal(b, packet6.data) {
 		t.Error("config.Plain changed the IPv6 encoding, want no effect")
 	}
 }
@@ -161,13 +161,13 @@ func TestRoundTripAtFieldLimits(t *testing.T) {
 		{3, 255, 255, 4095 * centisecond, many, "", checksumPseudoHeader},
 		{3, 1, 1, centisecond, many[:1], "", checksumPseudoHeader},
 	} {
-		if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
+		if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.ChecksumPseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
 			t.Errorf("round trip of %+v = %+v, %+v", a, got, rejected)
 		}
 	}
 	from, to = netip.MustParseAddr("10.0.0.1"), multicastGroup4
 	a := advert{2, 255, 255, 255 * time.Second, parseAddrs("10.0.0.100"), "12345678", checksumMessageOnly}
-	if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.Pseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
+	if got, rejected := decode(datagram{from, to, vrrpTTL, a.encode(config.ChecksumPseudo, from, to)}); rejected != nil || !reflect.DeepEqual(got, a) {
 		t.Errorf("round trip of %+v = %+v, %+v", a, got, rejected)
 	}
 }
@@ -194,10 +194,10 @@ func FuzzDecode(f *testing.F) {
 			}
 			return
 		}
-		mode, to := config.Pseudo, d.to
+		mode, to := config.ChecksumPseudo, d.to
 		switch a.checksumForm {
 		case checksumMessageOnly:
-			mode = config.Plain
+			mode = config.ChecksumPlain
 		case checksumMulticastHeader:
 			to = multicastGroup4
 		}

@@ -89,7 +89,7 @@ func (vr variant) peers(l *lan.LAN) (all []netip.Addr) {
 func (vr variant) vipConfig(l *lan.LAN, priority int) config.VIP {
 	v := config.VIP{
 		Name: "redis", Interface: lan.Interface, Addresses: vr.addresses(), RouterID: 51, Priority: priority,
-		AdvertInterval: config.Duration(vr.interval), Version: vr.version, Peers: vr.peers(l), Preempt: true, Checksum: config.Pseudo,
+		AdvertInterval: config.Duration(vr.interval), Version: vr.version, Peers: vr.peers(l), Preempt: true, Checksum: config.ChecksumPseudo,
 	}
 	if vr.version == 2 {
 		v.Password = "secret"

@@ -238,7 +238,7 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	}
 	var allowSwitchovers func()
 	if err == nil {
-		allowSwitchovers, err = srv.group.BarSwitchovers()
+		allowSwitchovers, err = srv.group.BlockSwitchovers()
 	}
 	ceded := err == nil
 	if ceded {

@@ -73,3 +73,18 @@ func (v *State) Among(result []byte) bool { return v.IsInterleavedMessage(result
 func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
 	v.ApplyResult(result, onScript)
 }
+
+// Deprecated: use [HTTP].
+const Web = HTTP
+
+// Deprecated: use [Replication].
+const Replica = Replication
+
+// Deprecated: use [AbortMarker].
+const Poison = AbortMarker
+
+// Deprecated: use [NameLabel].
+func Named(name string) Label { return NameLabel(name) }
+
+// Deprecated: use [MaxLabelSize].
+const LongestLabel = MaxLabelSize

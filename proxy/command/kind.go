@@ -25,8 +25,8 @@ const (
 	Quit        Kind = 14
 	Readonly    Kind = 15
 	Readwrite   Kind = 16
-	Web         Kind = 17 // POST or Host:, sent by an HTTP client
-	Replica     Kind = 18 // SYNC, PSYNC, REPLCONF
+	HTTP        Kind = 17 // POST or Host:, sent by an HTTP client
+	Replication Kind = 18 // SYNC, PSYNC, REPLCONF
 	Wait        Kind = 19 // WAIT, WAITAOF
 	Script      Kind = 20 // EVAL, SCRIPT: may load a script on the node
 
@@ -36,7 +36,7 @@ const (
 	VerifyRole  Kind = 22 // a HELLO that queries the node's role after the client has logged in
 	ClientReply Kind = 23 // a CLIENT REPLY that has no effect on the node
 	Internal    Kind = 24 // any other command from the proxy; its reply is not sent to the client
-	Poison      Kind = 25 // makes EXEC abort; replaces a queued command that the proxy answered
+	AbortMarker Kind = 25 // makes EXEC abort; replaces a queued command that the proxy answered
 	LocalReply  Kind = 26 // never sent: a reply from the proxy, queued behind earlier replies
 )
 
@@ -50,7 +50,7 @@ func KindOf(name []byte) Kind {
 // retained until its reply arrives.
 func (k Kind) Stateful() bool {
 	switch k {
-	case Plain, Script, Wait, Replica, LocalReply, Quit:
+	case Plain, Script, Wait, Replication, LocalReply, Quit:
 		return false
 	}
 	return true

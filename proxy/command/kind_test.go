@@ -10,8 +10,8 @@ import (
 var namesByKind = map[Kind]string{
 	Auth: "auth", Hello: "hello", Select: "select", Client: "client", Multi: "multi", Exec: "exec",
 	Discard: "discard", Watch: "watch", Unwatch: "unwatch", Subscribe: "subscribe psubscribe ssubscribe",
-	Unsubscribe: "unsubscribe punsubscribe sunsubscribe", Monitor: "monitor", Reset: "reset", Quit: "quit", Web: "post host:",
-	Readonly: "readonly", Readwrite: "readwrite", Replica: "sync psync replconf", Wait: "wait waitaof",
+	Unsubscribe: "unsubscribe punsubscribe sunsubscribe", Monitor: "monitor", Reset: "reset", Quit: "quit", HTTP: "post host:",
+	Readonly: "readonly", Readwrite: "readwrite", Replication: "sync psync replconf", Wait: "wait waitaof",
 	Script: "eval eval_ro script", Plain: "get set evalsha fcall publish pubsub blpop command config client2 xauth aut execx",
 }
 
@@ -58,7 +58,7 @@ func TestResendableCommandsDoNotWrite(t *testing.T) {
 			}
 		}
 	})
-	for _, k := range []Kind{Plain, Exec, Multi, Wait, Script, Replica, Quit} {
+	for _, k := range []Kind{Plain, Exec, Multi, Wait, Script, Replication, Quit} {
 		if k.Resendable(nil) {
 			t.Errorf("kind %d: Resendable = true, want false", k)
 		}

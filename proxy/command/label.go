@@ -10,8 +10,8 @@ import (
 // Label contains the commands that set a connection's name, library name and library version.
 type Label [settingLibVer + 1][]byte
 
-// Named returns the Label of a connection that has only a name.
-func Named(name string) Label { return Label{settingName: Encode("CLIENT", "SETNAME", name)} }
+// NameLabel returns the Label of a connection that has only a name.
+func NameLabel(name string) Label { return Label{settingName: Encode("CLIENT", "SETNAME", name)} }
 
 // clearLabel contains the commands that clear each part of a Label.
 var clearLabel = Label{

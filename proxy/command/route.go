@@ -84,11 +84,11 @@ var builtinRoutes = map[string]Route{
 	"sflush":   {Pin: PinBlocking},
 
 	"quit":     {Kind: Quit},
-	"post":     {Kind: Web},
-	"host:":    {Kind: Web},
-	"sync":     {Kind: Replica},
-	"psync":    {Kind: Replica},
-	"replconf": {Kind: Replica},
+	"post":     {Kind: HTTP},
+	"host:":    {Kind: HTTP},
+	"sync":     {Kind: Replication},
+	"psync":    {Kind: Replication},
+	"replconf": {Kind: Replication},
 
 	"info":  {ReportsRole: true},
 	"role":  {ReportsRole: true},
@@ -167,9 +167,9 @@ var knownClientSubcommands = map[string]bool{
 	"no-evict": false, "no-touch": false, "pause": false, "tracking": false, "trackinginfo": false, "unblock": false, "unpause": false,
 }
 
-// LongestLabel is the maximum size in bytes of a command such as CLIENT SETNAME that can still use
+// MaxLabelSize is the maximum size in bytes of a command such as CLIENT SETNAME that can still use
 // a shared connection.
-const LongestLabel = 1 << 10
+const MaxLabelSize = 1 << 10
 
 // applyClientArgs refines r using the arguments of a CLIENT command of size bytes.
 func (r *Route) applyClientArgs(args [][]byte, size int) {
@@ -178,7 +178,7 @@ func (r *Route) applyClientArgs(args [][]byte, size int) {
 	r.Lasts = !known
 	switch {
 	case !shareable && !OptsIn(args):
-	case size > LongestLabel:
+	case size > MaxLabelSize:
 		r.Pin = PinLarge
 	default:
 		r.Pin = PinNone

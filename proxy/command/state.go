@@ -115,7 +115,7 @@ func (v *State) Plain() bool {
 }
 
 // Size returns the approximate size of the state in bytes. Settings are not counted because they
-// are small; see LongestLabel.
+// are small; see MaxLabelSize.
 func (v *State) Size() int {
 	if v == nil {
 		return 0
