@@ -118,6 +118,7 @@ func (m *master) recordFailover(log zerolog.Logger, report *FailoverReport, base
 	}
 	m.mu.Unlock()
 	log.Info().Str("master", m.name).Uint64("failover", report.Number).Str("from", report.From).Str("to", report.To).Str("reason", report.Reason).
+		Int64("unserved_ms", int64(report.Unserved*1000)).Int64("took_ms", int64(report.Took*1000)).
 		Float64("unserved_s", report.Unserved).Float64("took_s", report.Took).Uint64("held", report.Held).Uint64("resent", report.Resent).
 		Uint64("uncertain", report.Uncertain).Uint64("expired", report.Expired).Uint64("cut", report.Cut).Msg("clients resumed after the failover")
 }

@@ -93,7 +93,7 @@ func runMisbehavingClient(t *testing.T, c *conn) {
 // Nothing may panic, every session must close, and the counters must stay consistent throughout.
 func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 	skipIfShort(t)
-	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_RUDE"), "3s"))
+	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_STRESS"), "3s"))
 	must(t, err)
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newReplicaReadsEnv(t, c, withAllListenerKinds)

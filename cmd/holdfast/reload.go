@@ -481,7 +481,8 @@ func (srv server) adoptionFinished() bool {
 
 // reportSummary logs the handover statistics and sends them to the successor.
 func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
-	r.log.Info().Int("clients", handedOver.Clients).Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
+	r.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
+		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
 		Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(replyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection

@@ -194,7 +194,8 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 	if !errors.Is(err, io.EOF) && ctx.Err() == nil {
 		srv.log.Error().Err(err).Msg("handover interrupted; the remaining clients stay with the old process")
 	}
-	srv.log.Info().Int("clients", incoming.adopted).Str("after", time.Since(start).Round(time.Millisecond).String()).Msg("took over from the old process")
+	elapsed := time.Since(start).Round(time.Millisecond)
+	srv.log.Info().Int("clients", incoming.adopted).Dur("after_ms", elapsed).Str("after", elapsed.String()).Msg("took over from the old process")
 }
 
 // incomingClients are clients that this process has accepted but not resumed yet. They belong to
