@@ -8,8 +8,8 @@
 // The package maintains these invariants:
 //
 //   - An upstream belongs to one View, and no client command is written to it once that View is
-//     superseded. All commands reach a master through upstreamIO.submit, which checks the View
-//     before each write.
+//     superseded. Client commands reach a master only through upstreamIO.submit, which checks
+//     the View before each write.
 //   - Replies are sent in the order of the requests, including replies that holdfast generates.
 //   - Every accepted command is answered by a node, refused, cut (its client was closed), or
 //     still in flight. The counters satisfy accepted = answered + refused + cut + in flight.

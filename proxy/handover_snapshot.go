@@ -24,7 +24,7 @@ type Client struct {
 
 // snapshotVersion is the format version of Client.Form. A process refuses a client whose version it
 // does not know, so the keys and numbers of version 1 must never change. See "The handover format"
-// in docs/architecture.md.
+// in docs/handover-format.md.
 const snapshotVersion = 1
 
 // sessionSnapshot is the decoded form of Client.Form.

@@ -126,8 +126,8 @@ func (backend *backend) freshView(now time.Time) *sentinel.View {
 	return backend.master.tracker.View()
 }
 
-// submit writes to a master and returns how many bytes of b were consumed. Every command reaches a
-// master through submit, so this is where the View is checked: nothing is written under a
+// submit writes to a master and returns how many bytes of b were consumed. Client commands reach a
+// master only through submit, so this is where the View is checked: nothing is written under a
 // superseded View. ok is false if nothing more can be written.
 func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
 	if u.backend.freshView(l.now) != u.view {
