@@ -125,13 +125,13 @@ func (d *loader) checkReplicaSelection(i int, l *Listener) {
 }
 
 func (d *loader) checkListener(i int, l *Listener) {
-	master := listenerKey(i, "master")
+	masterPath := listenerKey(i, "master")
 	if l.Master == "" {
-		d.errorf(master, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
+		d.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
 	}
 	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-		d.errorf(master, "%q is not a valid master name: it contains a space or a control character", l.Master)
+		d.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character", l.Master)
 	}
 	checkOneOf(d, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
 	checkOneOf(d, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
@@ -157,12 +157,12 @@ func (d *loader) checkListener(i int, l *Listener) {
 		d.checkTunnel(i, l)
 		return
 	}
-	trust := listenerKey(i, "trust")
+	trustPath := listenerKey(i, "trust")
 	switch {
 	case l.Trust && (l.Password != "" || l.PasswordFile != ""):
-		d.errorf(trust, "cannot be combined with a listener password; either trust the clients or require a password")
+		d.errorf(trustPath, "cannot be combined with a listener password; either trust the clients or require a password")
 	case l.Trust && !hasPassword(d.LoginFor(*l)) && d.Redis.TLS.CertFile == "":
-		d.errorf(trust, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
+		d.errorf(trustPath, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
 	}
 }
 

@@ -97,39 +97,39 @@ func (d *loader) checkVIP(i int, v *VIP) {
 	checkRange(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
 	checkRange(d, vipKey(i, "priority"), v.Priority, 1, 255)
 	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, ChecksumPseudo, ChecksumPlain)
-	notify := func(name string, c Command) {
+	checkNotify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
 			d.errorf(vipKey(i, name), "must begin with the program to run")
 		}
 	}
-	notify("notify_master", v.NotifyMaster)
-	notify("notify_backup", v.NotifyBackup)
-	notify("notify_fault", v.NotifyFault)
-	notify("notify_stop", v.NotifyStop)
+	checkNotify("notify_master", v.NotifyMaster)
+	checkNotify("notify_backup", v.NotifyBackup)
+	checkNotify("notify_fault", v.NotifyFault)
+	checkNotify("notify_stop", v.NotifyStop)
 }
 
 // checkVRRPVersion checks that the configured VRRP version supports the other settings.
 func (d *loader) checkVRRPVersion(i int, v *VIP) {
-	interval, password := vipKey(i, "advert_interval"), vipKey(i, "password")
+	intervalPath, passwordPath := vipKey(i, "advert_interval"), vipKey(i, "password")
 	switch v.Version {
 	case 2:
-		checkRange(d, interval, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
+		checkRange(d, intervalPath, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
 		if v.AdvertInterval%Duration(time.Second) != 0 {
-			d.errorf(interval, "%v is not a whole number of seconds, which VRRP version 2 requires; version 3 allows fractions", v.AdvertInterval)
+			d.errorf(intervalPath, "%v is not a whole number of seconds, which VRRP version 2 requires; version 3 allows fractions", v.AdvertInterval)
 		}
 	case 3:
-		checkRange(d, interval, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
+		checkRange(d, intervalPath, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
 		if v.AdvertInterval%Duration(10*time.Millisecond) != 0 {
-			d.errorf(interval, "%v is not a multiple of 10ms, which VRRP version 3 requires", v.AdvertInterval)
+			d.errorf(intervalPath, "%v is not a multiple of 10ms, which VRRP version 3 requires", v.AdvertInterval)
 		}
 		if v.Password != "" || v.PasswordFile != "" {
-			d.errorf(password, "VRRP version 3 does not support passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
+			d.errorf(passwordPath, "VRRP version 3 does not support passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
 		}
 	default:
 		d.errorf(vipKey(i, "version"), "unknown VRRP version %d; valid values: 2, 3", v.Version)
 	}
 	if len(v.Password) > 8 {
-		d.errorf(password, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
+		d.errorf(passwordPath, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
 	}
 	if v.Checksum == ChecksumPlain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
 		d.errorf(vipKey(i, "checksum"), "applies only to VRRP version 3 over IPv4; remove it")
@@ -181,10 +181,10 @@ func (d *loader) checkVIPPeers(i int, v *VIP) {
 	if !v.Source.IsValid() {
 		return
 	}
-	source := vipKey(i, "source")
-	d.checkAdvertSource(source, v, v.Source)
+	sourcePath := vipKey(i, "source")
+	d.checkAdvertSource(sourcePath, v, v.Source)
 	if v.Source.Is6() && !v.Source.IsLinkLocalUnicast() && len(v.Peers) == 0 {
-		d.errorf(source, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
+		d.errorf(sourcePath, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
 	}
 }
 
@@ -206,32 +206,32 @@ func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 const ownerPriority = 255
 
 func (d *loader) checkElection(i int, v *VIP) {
-	preempt, delay, local := vipKey(i, "preempt"), vipKey(i, "preempt_delay"), vipKey(i, "prefer_local_master")
-	checkRange(d, delay, v.PreemptDelay, 0, Duration(1000*time.Second))
-	checkRange(d, local, v.PreferLocalMaster, 0, 253)
+	preemptPath, delayPath, localPath := vipKey(i, "preempt"), vipKey(i, "preempt_delay"), vipKey(i, "prefer_local_master")
+	checkRange(d, delayPath, v.PreemptDelay, 0, Duration(1000*time.Second))
+	checkRange(d, localPath, v.PreferLocalMaster, 0, 253)
 	if v.Priority == ownerPriority {
 		if !v.Preempt {
-			d.errorf(preempt, "cannot be false with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
+			d.errorf(preemptPath, "cannot be false with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreemptDelay > 0 {
-			d.errorf(delay, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
+			d.errorf(delayPath, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreferLocalMaster > 0 {
-			d.errorf(local, "cannot be set with priority 255, which is the maximum")
+			d.errorf(localPath, "cannot be set with priority 255, which is the maximum")
 		}
 		return
 	}
 	if v.Priority+v.PreferLocalMaster >= ownerPriority {
-		d.errorf(local, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
+		d.errorf(localPath, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
 	}
 	if v.Preempt {
 		return
 	}
 	if v.PreemptDelay > 0 {
-		d.errorf(delay, "has no effect with preempt: false")
+		d.errorf(delayPath, "has no effect with preempt: false")
 	}
 	if v.PreferLocalMaster > 0 {
-		d.errorf(local, "has no effect with preempt: false, because the addresses then stay with their owner")
+		d.errorf(localPath, "has no effect with preempt: false, because the addresses then stay with their owner")
 	}
 }
 

@@ -145,15 +145,15 @@ func (f Frame) dropWithError(err error) (Frame, error) {
 	return Frame{}, err
 }
 
-func parseDescriptors(control []byte) (all []int) {
+func parseDescriptors(control []byte) (descriptors []int) {
 	messages, err := syscall.ParseSocketControlMessage(control)
 	if err != nil {
 		return nil
 	}
 	for i := range messages {
 		if fds, err := syscall.ParseUnixRights(&messages[i]); err == nil {
-			all = append(all, fds...)
+			descriptors = append(descriptors, fds...)
 		}
 	}
-	return all
+	return descriptors
 }

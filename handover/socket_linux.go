@@ -244,10 +244,10 @@ func getTCPOption(fd, option int) (uint32, error) {
 }
 
 // getTCPOptionBytes returns a TCP socket option that is not an integer.
-func getTCPOptionBytes(fd, name, size int) ([]byte, error) {
+func getTCPOptionBytes(fd, option, size int) ([]byte, error) {
 	b := make([]byte, size)
 	length := uint32(size)
-	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_TCP, uintptr(name), uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&length)), 0)
+	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), unix.SOL_TCP, uintptr(option), uintptr(unsafe.Pointer(&b[0])), uintptr(unsafe.Pointer(&length)), 0)
 	if errno != 0 {
 		return nil, os.NewSyscallError("getsockopt", errno)
 	}

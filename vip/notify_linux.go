@@ -46,13 +46,13 @@ func newNotifier(v config.VIP, log zerolog.Logger) *notifier {
 
 // notify queues a notification, replacing any pending one. It never blocks. Only one goroutine may
 // call it.
-func (n *notifier) notify(notification notification) {
+func (n *notifier) notify(change notification) {
 	select {
 	case old := <-n.pending:
 		n.log.Debug().Str("state", old.state).Msg("notify command skipped: the state changed again while the previous command was still running")
 	default:
 	}
-	n.pending <- notification
+	n.pending <- change
 }
 
 // close stops run and waits until the command for the last state has finished.
@@ -64,9 +64,9 @@ func (n *notifier) close() {
 // run runs the commands until close is called.
 func (n *notifier) run() {
 	defer close(n.done)
-	for notification := range n.pending {
-		if command := n.commandFor(notification.state); len(command) > 0 {
-			n.runAndLog(command, notification)
+	for change := range n.pending {
+		if command := n.commandFor(change.state); len(command) > 0 {
+			n.runAndLog(command, change)
 		}
 	}
 }
@@ -94,10 +94,10 @@ const (
 
 // runAndLog runs one command and logs the result. It abandons a command that does not exit even
 // when killed.
-func (n *notifier) runAndLog(command config.Command, notification notification) {
+func (n *notifier) runAndLog(command config.Command, change notification) {
 	start := time.Now()
 	done := make(chan commandResult, 1)
-	go func() { done <- n.runCommand(command, notification) }()
+	go func() { done <- n.runCommand(command, change) }()
 	var result commandResult
 	select {
 	case result = <-done:
@@ -108,7 +108,7 @@ func (n *notifier) runAndLog(command config.Command, notification notification) 
 	if result.err != nil {
 		event = n.log.Error().Err(result.err)
 	}
-	event.Strs("command", command).Str("state", notification.state).Str("said", result.output).
+	event.Strs("command", command).Str("state", change.state).Str("said", result.output).
 		Dur("took_ms", time.Since(start)).Msg("ran notify command")
 }
 
@@ -123,14 +123,14 @@ const outputTimeout = time.Second
 
 // runCommand runs a command and waits for it. Even a killed command may not exit while it is
 // blocked on a disk or a file server.
-func (n *notifier) runCommand(command config.Command, notification notification) commandResult {
+func (n *notifier) runCommand(command config.Command, change notification) commandResult {
 	ctx, cancel := context.WithTimeout(context.Background(), n.timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", command...)
 	if cmd.Args[0] = helperName; n.vip.NotifyCapable {
 		cmd.Args[0] = helperNameWithCaps
 	}
-	cmd.Env = n.environment(notification)
+	cmd.Env = n.environment(change)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = outputTimeout
@@ -148,13 +148,13 @@ func (n *notifier) runCommand(command config.Command, notification notification)
 
 // environment returns the environment for a command. Holdfast's own is not passed on, because it
 // may contain passwords.
-func (n *notifier) environment(notification notification) []string {
+func (n *notifier) environment(change notification) []string {
 	return []string{
 		"PATH=" + cmp.Or(os.Getenv("PATH"), "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"),
 		"HOLDFAST_VIP_NAME=" + n.vip.Name,
-		"HOLDFAST_VIP_STATE=" + notification.state,
-		"HOLDFAST_VIP_WHY=" + legible.Line(notification.reason),
-		"HOLDFAST_VIP_PRIORITY=" + fmt.Sprint(notification.priority),
+		"HOLDFAST_VIP_STATE=" + change.state,
+		"HOLDFAST_VIP_WHY=" + legible.Line(change.reason),
+		"HOLDFAST_VIP_PRIORITY=" + fmt.Sprint(change.priority),
 		"HOLDFAST_VIP_INTERFACE=" + n.vip.Interface,
 		"HOLDFAST_VIP_ROUTER_ID=" + fmt.Sprint(n.vip.RouterID),
 		"HOLDFAST_VIP_ADDRESSES=" + strings.Join(addrStrings(n.vip.Addresses), " "),
@@ -174,9 +174,9 @@ type cappedBuffer struct{ bytes.Buffer }
 
 const maxOutputBytes = 1 << 10
 
-func (e *cappedBuffer) Write(b []byte) (int, error) {
-	e.Buffer.Write(b[:min(len(b), maxOutputBytes-e.Len())])
+func (c *cappedBuffer) Write(b []byte) (int, error) {
+	c.Buffer.Write(b[:min(len(b), maxOutputBytes-c.Len())])
 	return len(b), nil
 }
 
-func (e *cappedBuffer) String() string { return strings.TrimSpace(e.Buffer.String()) }
+func (c *cappedBuffer) String() string { return strings.TrimSpace(c.Buffer.String()) }

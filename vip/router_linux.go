@@ -131,9 +131,9 @@ func (r *router) run(ctx context.Context) {
 	r.inheriting = false
 	r.publishStats()
 	for ctx.Err() == nil {
-		var in <-chan datagram
+		var packets <-chan datagram
 		if r.socket != nil {
-			in = r.socket.received
+			packets = r.socket.received
 		}
 		select {
 		case <-ctx.Done():
@@ -142,7 +142,7 @@ func (r *router) run(ctx context.Context) {
 		case ev := <-r.events:
 			r.tick() // after a stall, the overdue refresh reports the real reason for a missing address
 			r.handleEvent(ev)
-		case d := <-in:
+		case d := <-packets:
 			r.handlePacket(d)
 		case isMaster := <-r.pauses:
 			if !r.pause(ctx, isMaster) {

@@ -17,22 +17,22 @@ var errBadEncoding = errors.New("decode client state: invalid data or unsupporte
 
 // AppendBinary appends the binary encoding of the state to b, for transfer to another process. It
 // never fails.
-func (v *State) AppendBinary(b []byte) ([]byte, error) {
+func (s *State) AppendBinary(b []byte) ([]byte, error) {
 	c := codec{b: append(b, formatVersion)}
-	c.state(v)
+	c.state(s)
 	return c.b, nil
 }
 
 // UnmarshalBinary decodes the output of AppendBinary. On error, v is reset to the state of a new
 // connection.
-func (v *State) UnmarshalBinary(b []byte) error {
-	*v = State{}
+func (s *State) UnmarshalBinary(b []byte) error {
+	*s = State{}
 	if len(b) == 0 || b[0] != formatVersion {
 		return errBadEncoding
 	}
 	c := codec{b: b[1:], decoding: true}
-	if c.state(v); c.failed || len(c.b) > 0 {
-		*v = State{}
+	if c.state(s); c.failed || len(c.b) > 0 {
+		*s = State{}
 		return errBadEncoding
 	}
 	return nil
@@ -47,45 +47,45 @@ type codec struct {
 	lastLogin *Identity // the last login encoded or decoded
 }
 
-func (c *codec) state(v *State) {
-	c.login(&v.login)
-	codeUvarint(c, &v.proto)
-	codeUvarint(c, &v.db)
-	for i := range v.settings {
-		c.bytes(&v.settings[i])
+func (c *codec) state(s *State) {
+	c.login(&s.login)
+	codeUvarint(c, &s.proto)
+	codeUvarint(c, &s.db)
+	for i := range s.settings {
+		c.bytes(&s.settings[i])
 	}
-	for i := range v.setBy {
-		c.login(&v.setBy[i])
+	for i := range s.setBy {
+		c.login(&s.setBy[i])
 	}
-	c.flags(&v.readonly, &v.monitor, &v.cacheEmpty, &v.unknown, &v.watching, &v.watchLost)
-	codeUvarint(c, &v.notify)
-	c.bytes(&v.deferredOptIn)
-	c.bytes(&v.caching)
-	for family := range v.subs {
-		c.subscriptions(v, family)
+	c.flags(&s.readonly, &s.monitor, &s.cacheEmpty, &s.unknown, &s.watching, &s.watchLost)
+	codeUvarint(c, &s.notify)
+	c.bytes(&s.deferredOptIn)
+	c.bytes(&s.caching)
+	for family := range s.subs {
+		c.subscriptions(s, family)
 	}
-	inMulti := v.multi != nil
+	inMulti := s.multi != nil
 	if c.flags(&inMulti); inMulti {
 		if c.decoding {
-			v.multi = &transaction{}
+			s.multi = &transaction{}
 		}
-		c.transaction(v.multi)
+		c.transaction(s.multi)
 	}
 }
 
-func (c *codec) subscriptions(v *State, family int) {
-	all := slices.Sorted(maps.Keys(v.subs[family]))
+func (c *codec) subscriptions(s *State, family int) {
+	all := slices.Sorted(maps.Keys(s.subs[family]))
 	n := len(all)
 	for codeUvarint(c, &n); n > 0 && !c.failed; n-- {
 		var channel string
 		var login *Identity
 		if !c.decoding {
 			channel, all = all[0], all[1:]
-			login = v.subs[family][channel]
+			login = s.subs[family][channel]
 		}
 		c.text(&channel)
 		if c.login(&login); c.decoding {
-			v.subscribe(family, channel, login)
+			s.subscribe(family, channel, login)
 		}
 	}
 }

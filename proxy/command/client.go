@@ -7,60 +7,60 @@ import (
 	"holdfast/resp"
 )
 
-func (v *State) setName(name []byte) {
-	v.storeSetting(settingName, nil)
+func (s *State) setName(name []byte) {
+	s.storeSetting(settingName, nil)
 	if len(name) > 0 {
-		v.storeSetting(settingName, Encode("CLIENT", "SETNAME", string(name)))
+		s.storeSetting(settingName, Encode("CLIENT", "SETNAME", string(name)))
 	}
 }
 
 // storeSetting records the command for a setting. An oversized command is not stored, which makes
 // the state unknown.
-func (v *State) storeSetting(i int, cmd []byte) {
+func (s *State) storeSetting(i int, cmd []byte) {
 	if len(cmd) > maxSettingSize {
-		v.unknown, cmd = true, nil
+		s.unknown, cmd = true, nil
 	}
-	v.settings[i], v.setBy[i] = cmd, v.login
+	s.settings[i], s.setBy[i] = cmd, s.login
 }
 
-func (v *State) acceptClient(args [][]byte, cmd []byte) {
+func (s *State) acceptClient(args [][]byte, cmd []byte) {
 	if len(args) < 3 {
 		return
 	}
-	keep := func(i int) { v.storeSetting(i, bytes.Clone(cmd)) }
+	store := func(i int) { s.storeSetting(i, bytes.Clone(cmd)) }
 	onOff := func(i int) {
-		v.storeSetting(i, nil)
+		s.storeSetting(i, nil)
 		if IsOption(args[2], "on") {
-			keep(i)
+			store(i)
 		}
 	}
 	switch {
 	case Is(args[1], "setname"):
-		v.setName(args[2])
+		s.setName(args[2])
 	case Is(args[1], "setinfo") && IsOption(args[2], "lib-name"):
-		keep(settingLibName)
+		store(settingLibName)
 	case Is(args[1], "setinfo") && IsOption(args[2], "lib-ver"):
-		keep(settingLibVer)
+		store(settingLibVer)
 	case Is(args[1], "capa"):
-		v.storeSetting(settingCapa, mergeCapa(v.settings[settingCapa], args))
+		s.storeSetting(settingCapa, mergeCapa(s.settings[settingCapa], args))
 	case Is(args[1], "no-evict"):
 		onOff(settingNoEvict)
 	case Is(args[1], "no-touch"):
 		onOff(settingNoTouch)
 	case Is(args[1], "tracking"):
-		switch v.caching = nil; {
+		switch s.caching = nil; {
 		case !IsOption(args[2], "on"):
-			v.settings[settingTracking], v.deferredOptIn = nil, nil
-		case !v.Tracks() && OptsIn(args) && !v.watching: // otherwise the client has already sent it to the node on its own connection
-			v.deferredOptIn = bytes.Clone(cmd)
+			s.settings[settingTracking], s.deferredOptIn = nil, nil
+		case !s.Tracks() && OptsIn(args) && !s.watching: // otherwise the client has already sent it to the node on its own connection
+			s.deferredOptIn = bytes.Clone(cmd)
 		default:
-			v.applyTracking(args)
+			s.applyTracking(args)
 		}
 	case Is(args[1], "caching"):
-		if v.deferredOptIn != nil {
-			v.applyTracking(resp.Args(nil, v.deferredOptIn))
+		if s.deferredOptIn != nil {
+			s.applyTracking(resp.Args(nil, s.deferredOptIn))
 		}
-		v.caching = bytes.Clone(cmd)
+		s.caching = bytes.Clone(cmd)
 	}
 }
 
@@ -109,8 +109,8 @@ var trackingSubcommands = map[string]bool{"caching": true, "getredir": true, "in
 
 // NeedsOptIn reports whether the deferred CLIENT TRACKING on OPTIN must be sent to the node before
 // cmd.
-func (v *State) NeedsOptIn(cmd []byte) bool {
-	if v == nil || v.deferredOptIn == nil {
+func (s *State) NeedsOptIn(cmd []byte) bool {
+	if s == nil || s.deferredOptIn == nil {
 		return false
 	}
 	args := resp.Args(nil, cmd)
@@ -119,51 +119,51 @@ func (v *State) NeedsOptIn(cmd []byte) bool {
 
 // TakeOptIn returns the deferred CLIENT TRACKING on OPTIN for the caller to send, and records it as
 // accepted.
-func (v *State) TakeOptIn() []byte {
-	cmd := v.deferredOptIn
-	v.applyTracking(resp.Args(nil, cmd))
-	v.cacheEmpty = v.multi != nil
+func (s *State) TakeOptIn() []byte {
+	cmd := s.deferredOptIn
+	s.applyTracking(resp.Args(nil, cmd))
+	s.cacheEmpty = s.multi != nil
 	return cmd
 }
 
 // IsOptIn reports whether cmd is the deferred CLIENT TRACKING command.
-func (v *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cmd, v.deferredOptIn) }
+func (s *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cmd, s.deferredOptIn) }
 
 // Tracks reports whether client tracking is enabled on the node.
-func (v *State) Tracks() bool { return v != nil && v.settings[settingTracking] != nil }
+func (s *State) Tracks() bool { return s != nil && s.settings[settingTracking] != nil }
 
 // TakeInvalidation reports whether the client's whole cache must be invalidated on a new
 // connection, because the node does not know which keys the client has read. It clears the
 // exemption for a client that has only just opted in.
-func (v *State) TakeInvalidation() bool {
-	if v == nil {
+func (s *State) TakeInvalidation() bool {
+	if s == nil {
 		return false
 	}
-	invalidate := v.Tracks() && v.RESP3() && !v.cacheEmpty
-	v.cacheEmpty = false
+	invalidate := s.Tracks() && s.RESP3() && !s.cacheEmpty
+	s.cacheEmpty = false
 	return invalidate
 }
 
 // applyTracking applies an accepted CLIENT TRACKING on. Its options replace the earlier ones, but
 // prefixes accumulate.
-func (v *State) applyTracking(args [][]byte) {
-	before := v.settings[settingTracking]
+func (s *State) applyTracking(args [][]byte) {
+	before := s.settings[settingTracking]
 	options, prefixes, redirects := parseTracking(args)
-	v.unknown = v.unknown || redirects // the client ID is meaningless on another node
+	s.unknown = s.unknown || redirects // the client ID is meaningless on another node
 	if before != nil && len(prefixes) > 0 {
 		_, oldPrefixes, _ := parseTracking(resp.Args(nil, before))
 		if prefixes = append(oldPrefixes, prefixes...); len(oldPrefixes) == 0 {
 			prefixes = nil // keep tracking all keys
 		}
 	}
-	if v.unknown {
+	if s.unknown {
 		prefixes = nil // they will never be replayed, and each one would make later commands slower
 	}
 	for _, p := range prefixes {
 		options = append(options, "PREFIX", p)
 	}
-	v.storeSetting(settingTracking, Encode(options...))
-	v.deferredOptIn = nil
+	s.storeSetting(settingTracking, Encode(options...))
+	s.deferredOptIn = nil
 }
 
 // parseTracking splits a CLIENT TRACKING into its prefixes and all other words, and reports whether

@@ -4,10 +4,10 @@ package command
 func Unredirected(cmd []byte) []byte { return WithoutRedirect(cmd) }
 
 // Deprecated: use [State.TakeOptIn].
-func (v *State) TellOptIn() []byte { return v.TakeOptIn() }
+func (s *State) TellOptIn() []byte { return s.TakeOptIn() }
 
 // Deprecated: use [State.TakeInvalidation].
-func (v *State) Forgets() bool { return v.TakeInvalidation() }
+func (s *State) Forgets() bool { return s.TakeInvalidation() }
 
 // Deprecated: use [Table.FastPathRoute].
 func (t *Table) Swift(name []byte) *Route { return t.FastPathRoute(name) }
@@ -28,50 +28,50 @@ const Answer = LocalReply
 func (k Kind) Governs() bool { return k.AffectsLaterCommands() }
 
 // Deprecated: use [State.ReplayByLogin].
-func (v *State) Retrace() (first *Identity, steps []Step) { return v.ReplayByLogin() }
+func (s *State) Retrace() (first *Identity, steps []Step) { return s.ReplayByLogin() }
 
 // Deprecated: use [Table.Lookup].
 func (t *Table) Of(cmd []byte) Route { return t.Lookup(cmd) }
 
 // Deprecated: use [State.Identity].
-func (v *State) Who() *Identity { return v.Identity() }
+func (s *State) Who() *Identity { return s.Identity() }
 
 // Deprecated: use [State.ReceivesPushes].
-func (v *State) Listens() bool { return v.ReceivesPushes() }
+func (s *State) Listens() bool { return s.ReceivesPushes() }
 
 // Deprecated: use [State.MarkUnknown].
-func (v *State) Lose() { v.MarkUnknown() }
+func (s *State) Lose() { s.MarkUnknown() }
 
 // Deprecated: use [State.ForSharedConn].
-func (v *State) ForMany(db int, selected bool) *State { return v.ForSharedConn(db, selected) }
+func (s *State) ForMany(db int, selected bool) *State { return s.ForSharedConn(db, selected) }
 
 // Deprecated: use [State.AcceptOversized].
-func (v *State) AcceptUnseen(k Kind) { v.AcceptOversized(k) }
+func (s *State) AcceptUnseen(k Kind) { s.AcceptOversized(k) }
 
 // Deprecated: use [State.MarkDisconnected].
-func (v *State) Leave() { v.MarkDisconnected() }
+func (s *State) Leave() { s.MarkDisconnected() }
 
 // Deprecated: use [State.ConsumeCaching].
-func (v *State) UseUp() { v.ConsumeCaching() }
+func (s *State) UseUp() { s.ConsumeCaching() }
 
 // Deprecated: use [State.RecordRejected].
-func (v *State) Shed(k Kind) { v.RecordRejected(k) }
+func (s *State) Shed(k Kind) { s.RecordRejected(k) }
 
 // Deprecated: use [State.AllQueued].
-func (v *State) Holds(match func(cmd []byte) bool) bool { return v.AllQueued(match) }
+func (s *State) Holds(match func(cmd []byte) bool) bool { return s.AllQueued(match) }
 
 // Deprecated: use [State.PinAfterExec].
-func (v *State) Lasts() Pin { return v.PinAfterExec() }
+func (s *State) Lasts() Pin { return s.PinAfterExec() }
 
 // Deprecated: use [State.ExecInProgress].
-func (v *State) Running() bool { return v.ExecInProgress() }
+func (s *State) Running() bool { return s.ExecInProgress() }
 
 // Deprecated: use [State.IsInterleavedMessage].
-func (v *State) Among(result []byte) bool { return v.IsInterleavedMessage(result) }
+func (s *State) Among(result []byte) bool { return s.IsInterleavedMessage(result) }
 
 // Deprecated: use [State.ApplyResult].
-func (v *State) Ran(result []byte, onScript func(cmd, result []byte)) {
-	v.ApplyResult(result, onScript)
+func (s *State) Ran(result []byte, onScript func(cmd, result []byte)) {
+	s.ApplyResult(result, onScript)
 }
 
 // Deprecated: use [HTTP].

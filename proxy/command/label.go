@@ -21,41 +21,41 @@ var clearLabel = Label{
 }
 
 // Label returns the name and library information that the client has set.
-func (v *State) Label() (d Label) {
-	if v != nil {
-		copy(d[:], v.settings[:])
+func (s *State) Label() (l Label) {
+	if s != nil {
+		copy(l[:], s.settings[:])
 	}
-	return d
+	return l
 }
 
 // Name returns the name of the connection, or nil if it has none.
-func (v *State) Name() []byte {
-	if v == nil || v.settings[settingName] == nil {
+func (s *State) Name() []byte {
+	if s == nil || s.settings[settingName] == nil {
 		return nil
 	}
-	return resp.Args(nil, v.settings[settingName])[2]
+	return resp.Args(nil, s.settings[settingName])[2]
 }
 
 // Library returns the name of the client library, or nil if it is unknown.
-func (v *State) Library() []byte {
-	if v == nil || v.settings[settingLibName] == nil {
+func (s *State) Library() []byte {
+	if s == nil || s.settings[settingLibName] == nil {
 		return nil
 	}
-	return resp.Args(nil, v.settings[settingLibName])[3]
+	return resp.Args(nil, s.settings[settingLibName])[3]
 }
 
 // Equal reports whether two labels are the same.
-func (d Label) Equal(o Label) bool { return slices.EqualFunc(d[:], o[:], bytes.Equal) }
+func (l Label) Equal(o Label) bool { return slices.EqualFunc(l[:], o[:], bytes.Equal) }
 
 // Unnamed returns d without the connection's name, as after a RESET.
-func (d Label) Unnamed() Label {
-	d[settingName] = nil
-	return d
+func (l Label) Unnamed() Label {
+	l[settingName] = nil
+	return l
 }
 
 // From returns the commands that change the label before to d.
-func (d Label) From(before Label) (cmds [][]byte) {
-	for i, cmd := range d {
+func (l Label) From(before Label) (cmds [][]byte) {
+	for i, cmd := range l {
 		switch {
 		case bytes.Equal(cmd, before[i]):
 		case cmd == nil:
@@ -69,7 +69,7 @@ func (d Label) From(before Label) (cmds [][]byte) {
 
 // Restore returns the command that restores d after cmd, a CLIENT or HELLO, has changed part of the
 // label. It returns nil if cmd does not change the label.
-func (d Label) Restore(cmd []byte) []byte {
+func (l Label) Restore(cmd []byte) []byte {
 	i, args := 0, resp.Args(nil, cmd)
 	switch {
 	case len(args) == 3 && Is(args[1], "setname"), len(args) == 4 && IsOption(args[2], "setname"): // CLIENT, HELLO
@@ -81,8 +81,8 @@ func (d Label) Restore(cmd []byte) []byte {
 	default:
 		return nil
 	}
-	if d[i] != nil {
-		return d[i]
+	if l[i] != nil {
+		return l[i]
 	}
 	return clearLabel[i]
 }

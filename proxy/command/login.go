@@ -26,47 +26,47 @@ type Login struct {
 
 // ParseLogin parses an AUTH or a HELLO. If the command is malformed, errReply is the error that the
 // server would send.
-func ParseLogin(k Kind, cmd []byte) (in Login, errReply string) {
+func ParseLogin(k Kind, cmd []byte) (login Login, errReply string) {
 	switch args := resp.Args(nil, cmd); {
 	case k == Hello:
 		return parseHello(args)
 	case len(args) < 2:
-		return in, replyAuthArity
+		return login, replyAuthArity
 	case len(args) == 2:
 		return Login{Given: true, User: []byte("default"), Pass: args[1]}, ""
 	case len(args) == 3:
 		return Login{Given: true, User: args[1], Pass: args[2]}, ""
 	}
-	return in, replySyntaxError
+	return login, replySyntaxError
 }
 
 // parseHello reports the same errors as helloCommand in Redis, in the same order.
-func parseHello(args [][]byte) (in Login, errReply string) {
+func parseHello(args [][]byte) (login Login, errReply string) {
 	rest := []string{"HELLO"}
 	if len(args) > 1 {
 		version, err := strconv.Atoi(string(args[1]))
 		switch {
 		case err != nil:
-			return in, replyBadProtoVersion
+			return login, replyBadProtoVersion
 		case version != 2 && version != 3:
-			return in, replyNoProto
+			return login, replyNoProto
 		}
-		in.Proto, rest = version, append(rest, string(args[1]))
+		login.Proto, rest = version, append(rest, string(args[1]))
 	}
 	for i := 2; i < len(args); i++ {
 		switch argsLeft := len(args) - 1 - i; {
 		case IsOption(args[i], "auth") && argsLeft >= 2:
-			in.Given, in.User, in.Pass = true, args[i+1], args[i+2]
+			login.Given, login.User, login.Pass = true, args[i+1], args[i+2]
 			i += 2
 		case IsOption(args[i], "setname") && argsLeft >= 1:
 			rest = append(rest, "SETNAME", string(args[i+1]))
 			i++
 		default:
-			return in, fmt.Sprintf("-ERR Syntax error in HELLO option '%s'\r\n", oneLine(args[i]))
+			return login, fmt.Sprintf("-ERR Syntax error in HELLO option '%s'\r\n", oneLine(args[i]))
 		}
 	}
-	in.Rest = Encode(rest...)
-	return in, ""
+	login.Rest = Encode(rest...)
+	return login, ""
 }
 
 // oneLine replaces control characters with spaces, so that they cannot break the framing.

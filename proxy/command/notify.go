@@ -42,12 +42,12 @@ func ParseNotify(cmd []byte) (endpoint Endpoint, matched, valid bool) {
 
 // Notify records the client's choice of maintenance notifications. The proxy sends them, not the
 // server.
-func (v *State) Notify(endpoint Endpoint) { v.notify = endpoint }
+func (s *State) Notify(endpoint Endpoint) { s.notify = endpoint }
 
 // Notified returns the client's choice of maintenance notifications.
-func (v *State) Notified() Endpoint {
-	if v == nil {
+func (s *State) Notified() Endpoint {
+	if s == nil {
 		return EndpointUnasked
 	}
-	return v.notify
+	return s.notify
 }

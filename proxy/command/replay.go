@@ -24,52 +24,52 @@ const subscribeBatch = 512
 // Replay returns the commands that restore the state on a new connection after its login.
 // Subscriptions come after the settings, because RESP2 does not allow those commands in subscribed
 // mode.
-func (v *State) Replay() []Step {
-	if v == nil {
+func (s *State) Replay() []Step {
+	if s == nil {
 		return nil
 	}
-	return append(v.stateSteps(func(*Identity) bool { return true }), v.transientSteps()...)
+	return append(s.stateSteps(func(*Identity) bool { return true }), s.transientSteps()...)
 }
 
 // ReplayByLogin returns a replay in which each command runs under the login that originally sent
 // it, because an earlier user may have had permissions that the current one lacks. The connection
 // must start with the login first, which is nil for no login. If steps is nil, only one login is
 // involved and Replay is sufficient.
-func (v *State) ReplayByLogin() (first *Identity, steps []Step) {
-	if v == nil || v.login == nil {
+func (s *State) ReplayByLogin() (first *Identity, steps []Step) {
+	if s == nil || s.login == nil {
 		return nil, nil
 	}
-	earlier := v.earlierLogins()
+	earlier := s.earlierLogins()
 	if len(earlier) == 0 {
 		return nil, nil
 	}
-	for i, login := range append(earlier, v.login) {
+	for i, login := range append(earlier, s.login) {
 		if i > 0 {
 			steps = append(steps, Step{Cmd: Encode("AUTH", login.User, login.Pass), Replies: 1, What: "login", Alone: true})
 		}
-		steps = append(steps, v.stateSteps(login.sameUser)...)
+		steps = append(steps, s.stateSteps(login.sameUser)...)
 	}
-	return earlier[0], append(steps, v.transientSteps()...)
+	return earlier[0], append(steps, s.transientSteps()...)
 }
 
 // earlierLogins returns the previous logins whose changes are still in effect. The nil login comes
 // first, because a connection cannot return to the unauthenticated state.
-func (v *State) earlierLogins() (all []*Identity) {
+func (s *State) earlierLogins() (all []*Identity) {
 	add := func(login *Identity) {
 		switch {
-		case login.sameUser(v.login) || slices.ContainsFunc(all, login.sameUser):
+		case login.sameUser(s.login) || slices.ContainsFunc(all, login.sameUser):
 		case login == nil:
 			all = slices.Insert(all, 0, login)
 		default:
 			all = append(all, login)
 		}
 	}
-	for i, login := range v.setBy {
-		if i < settingCount && v.settings[i] != nil || i == setBySelect && v.db != 0 || i == setByReadonly && v.readonly || i == setByMonitor && v.monitor {
+	for i, login := range s.setBy {
+		if i < settingCount && s.settings[i] != nil || i == setBySelect && s.db != 0 || i == setByReadonly && s.readonly || i == setByMonitor && s.monitor {
 			add(login)
 		}
 	}
-	for _, family := range v.subs {
+	for _, family := range s.subs {
 		for _, login := range family {
 			add(login)
 		}
@@ -79,44 +79,44 @@ func (v *State) earlierLogins() (all []*Identity) {
 
 // stateSteps returns the steps for the settings and subscriptions made by the logins that include
 // selects.
-func (v *State) stateSteps(include func(*Identity) bool) (steps []Step) {
+func (s *State) stateSteps(include func(*Identity) bool) (steps []Step) {
 	add := func(slot int, cmd []byte, soft bool, name string) {
-		if include(v.setBy[slot]) {
+		if include(s.setBy[slot]) {
 			steps = append(steps, Step{Cmd: cmd, Replies: 1, Soft: soft, What: name})
 		}
 	}
-	for i, cmd := range v.settings {
+	for i, cmd := range s.settings {
 		if cmd != nil && i != settingTracking {
 			add(i, cmd, true, "CLIENT")
 		}
 	}
-	if v.db != 0 {
-		add(setBySelect, Encode("SELECT", strconv.Itoa(v.db)), false, "SELECT")
+	if s.db != 0 {
+		add(setBySelect, Encode("SELECT", strconv.Itoa(s.db)), false, "SELECT")
 	}
-	if cmd := v.settings[settingTracking]; cmd != nil {
+	if cmd := s.settings[settingTracking]; cmd != nil {
 		add(settingTracking, cmd, false, "CLIENT TRACKING")
 	}
-	if v.readonly {
+	if s.readonly {
 		add(setByReadonly, Encode("READONLY"), true, "READONLY")
 	}
-	if v.monitor {
+	if s.monitor {
 		add(setByMonitor, Encode("MONITOR"), false, "MONITOR")
 	}
 	for family, name := range [...]string{"SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"} {
-		steps = append(steps, subscribeSteps(name, v.subs[family], include)...)
+		steps = append(steps, subscribeSteps(name, s.subs[family], include)...)
 	}
 	return steps
 }
 
 // transientSteps returns the steps for a pending CLIENT CACHING and an open transaction.
-func (v *State) transientSteps() (steps []Step) {
+func (s *State) transientSteps() (steps []Step) {
 	add := func(cmd []byte, replies int, soft bool, name string) {
 		steps = append(steps, Step{Cmd: cmd, Replies: replies, Soft: soft, What: name})
 	}
-	if v.caching != nil {
-		add(v.caching, 1, true, "CLIENT CACHING")
+	if s.caching != nil {
+		add(s.caching, 1, true, "CLIENT CACHING")
 	}
-	if t := v.multi; t != nil {
+	if t := s.multi; t != nil {
 		add(Encode("MULTI"), 1, false, "MULTI")
 		// If the new node rejects a queued command, EXEC fails with EXECABORT, as it would have on
 		// the old node. A transaction whose queue was too large to retain is aborted deliberately.

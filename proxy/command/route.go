@@ -107,13 +107,13 @@ var builtinRoutes = map[string]Route{
 // unlistedRoute returns the Route of a command that is not in the table. A name with a dot is
 // assumed to belong to a module, which may have been loaded after the table was read.
 func unlistedRoute(name []byte, t *Table) Route {
-	r, module := builtinRoutes[string(name)], bytes.IndexByte(name, '.') >= 0
+	r, isModule := builtinRoutes[string(name)], bytes.IndexByte(name, '.') >= 0
 	if r.Kind == Plain {
-		r.Worded = r.Worded || t != nil || len(name) == 0 || module
+		r.Worded = r.Worded || t != nil || len(name) == 0 || isModule
 	}
 	switch {
 	case r.Pin != PinNone || r.Kind == Script:
-	case t != nil && module:
+	case t != nil && isModule:
 		r.Pin = PinModule
 	default:
 		r.Pin, r.Lasts, r.needsArgs = PinUnknown, t != nil, false

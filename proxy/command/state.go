@@ -66,153 +66,153 @@ const (
 const maxSettingSize = 16 << 10
 
 // Version returns a number that changes with the state. It is never 0.
-func (v *State) Version() uint32 {
-	if v == nil {
+func (s *State) Version() uint32 {
+	if s == nil {
 		return 1
 	}
-	return v.changes + 1
+	return s.changes + 1
 }
 
 // Identity returns the client's own login, or nil if it has none.
-func (v *State) Identity() *Identity {
-	if v == nil {
+func (s *State) Identity() *Identity {
+	if s == nil {
 		return nil
 	}
-	return v.login
+	return s.login
 }
 
 // DB returns the selected database.
-func (v *State) DB() int {
-	if v == nil {
+func (s *State) DB() int {
+	if s == nil {
 		return 0
 	}
-	return v.db
+	return s.db
 }
 
 // RESP3 reports whether the connection uses RESP3.
-func (v *State) RESP3() bool { return v != nil && v.proto == 3 }
+func (s *State) RESP3() bool { return s != nil && s.proto == 3 }
 
 // Monitors reports whether the connection is in MONITOR mode.
-func (v *State) Monitors() bool { return v != nil && v.monitor }
+func (s *State) Monitors() bool { return s != nil && s.monitor }
 
 // ReceivesPushes reports whether the client may receive data without sending a command (messages,
 // MONITOR output or invalidations), and so needs an upstream at all times.
-func (v *State) ReceivesPushes() bool { return v.Subscribed() || v.Monitors() || v.Tracks() }
+func (s *State) ReceivesPushes() bool { return s.Subscribed() || s.Monitors() || s.Tracks() }
 
 // Known reports whether the proxy knows the complete state. If not, the state cannot be restored on
 // another connection.
-func (v *State) Known() bool { return v == nil || !v.unknown }
+func (s *State) Known() bool { return s == nil || !s.unknown }
 
 // MarkUnknown records that the state may have changed without an acknowledgement from the server.
-func (v *State) MarkUnknown() { v.unknown = true }
+func (s *State) MarkUnknown() { s.unknown = true }
 
 // Plain reports whether the state consists only of a user, a database, a protocol version and a
 // name. READONLY and CLIENT CAPA are ignored: they only matter on replicas, where WithoutRedirect
 // compensates for them.
-func (v *State) Plain() bool {
-	return v == nil || !v.unknown && v.multi == nil && !v.watching && !v.watchLost && !v.ReceivesPushes() &&
-		v.settings[settingNoEvict] == nil && v.settings[settingNoTouch] == nil
+func (s *State) Plain() bool {
+	return s == nil || !s.unknown && s.multi == nil && !s.watching && !s.watchLost && !s.ReceivesPushes() &&
+		s.settings[settingNoEvict] == nil && s.settings[settingNoTouch] == nil
 }
 
 // Size returns the approximate size of the state in bytes. Settings are not counted because they
 // are small; see MaxLabelSize.
-func (v *State) Size() int {
-	if v == nil {
+func (s *State) Size() int {
+	if s == nil {
 		return 0
 	}
-	n := v.subBytes
-	if v.multi != nil {
-		n += cap(v.multi.queue)
+	n := s.subBytes
+	if s.multi != nil {
+		n += cap(s.multi.queue)
 	}
 	return n
 }
 
 // Reset returns the state after a RESET. Redis keeps the library name, the library version and the
 // capabilities.
-func (v *State) Reset() *State {
-	if v == nil {
+func (s *State) Reset() *State {
+	if s == nil {
 		return nil
 	}
-	next := State{changes: v.changes + 1}
+	next := State{changes: s.changes + 1}
 	for _, i := range []int{settingLibName, settingLibVer, settingCapa} {
-		next.settings[i] = v.settings[i]
+		next.settings[i] = s.settings[i]
 	}
 	return &next
 }
 
 // ForSharedConn returns the state for a connection to database db that can be shared by clients
 // with the same login. selected reports whether this client selected the database itself.
-func (v *State) ForSharedConn(db int, selected bool) *State {
-	shared := &State{db: db, login: v.Identity()}
-	if shared.setBy[setBySelect] = shared.login; selected && v != nil {
-		shared.setBy[setBySelect] = v.setBy[setBySelect]
+func (s *State) ForSharedConn(db int, selected bool) *State {
+	shared := &State{db: db, login: s.Identity()}
+	if shared.setBy[setBySelect] = shared.login; selected && s != nil {
+		shared.setBy[setBySelect] = s.setBy[setBySelect]
 	}
 	return shared
 }
 
 // Accept applies cmd, a complete request that the server has accepted. EXEC, DISCARD, MULTI, RESET
 // and subscriptions have separate methods.
-func (v *State) Accept(k Kind, cmd []byte) {
-	v.changes++
+func (s *State) Accept(k Kind, cmd []byte) {
+	s.changes++
 	args := resp.Args(nil, cmd)
 	switch k {
 	case Auth:
-		v.acceptAuth(args[1:])
+		s.acceptAuth(args[1:])
 	case Hello:
-		v.acceptHello(args)
+		s.acceptHello(args)
 	case Select:
 		if len(args) == 2 {
-			v.db, _ = strconv.Atoi(string(args[1]))
-			v.setBy[setBySelect] = v.login
+			s.db, _ = strconv.Atoi(string(args[1]))
+			s.setBy[setBySelect] = s.login
 		}
 	case Client:
-		v.acceptClient(args, cmd)
+		s.acceptClient(args, cmd)
 	case Watch:
-		v.watching = true
+		s.watching = true
 	case Unwatch:
-		v.watching, v.watchLost = false, false
+		s.watching, s.watchLost = false, false
 	case Readonly:
-		v.readonly, v.setBy[setByReadonly] = true, v.login
+		s.readonly, s.setBy[setByReadonly] = true, s.login
 	case Readwrite:
-		v.readonly = false
+		s.readonly = false
 	case Monitor:
-		v.monitor, v.setBy[setByMonitor] = true, v.login
+		s.monitor, s.setBy[setByMonitor] = true, s.login
 	}
 }
 
 // AcceptOversized records that the server has accepted a command that was too large to retain.
-func (v *State) AcceptOversized(k Kind) {
-	v.changes++
+func (s *State) AcceptOversized(k Kind) {
+	s.changes++
 	if k == Watch {
-		v.watching = true
+		s.watching = true
 	} else {
-		v.unknown = true
+		s.unknown = true
 	}
 }
 
-func (v *State) acceptAuth(args [][]byte) {
+func (s *State) acceptAuth(args [][]byte) {
 	switch len(args) {
 	case 1:
-		v.login = &Identity{"default", string(args[0])}
+		s.login = &Identity{"default", string(args[0])}
 	case 2:
-		v.login = &Identity{string(args[0]), string(args[1])}
+		s.login = &Identity{string(args[0]), string(args[1])}
 	}
 }
 
-func (v *State) acceptHello(args [][]byte) {
+func (s *State) acceptHello(args [][]byte) {
 	if len(args) < 2 {
 		return
 	}
-	if v.proto, _ = strconv.Atoi(string(args[1])); v.proto != 3 {
-		v.notify = EndpointUnasked
+	if s.proto, _ = strconv.Atoi(string(args[1])); s.proto != 3 {
+		s.notify = EndpointUnasked
 	}
 	for i := 2; i < len(args); i++ {
 		switch {
 		case IsOption(args[i], "auth") && i+2 < len(args):
-			v.acceptAuth(args[i+1 : i+3])
+			s.acceptAuth(args[i+1 : i+3])
 			i += 2
 		case IsOption(args[i], "setname") && i+1 < len(args):
-			v.setName(args[i+1])
+			s.setName(args[i+1])
 			i++
 		}
 	}
@@ -220,19 +220,19 @@ func (v *State) acceptHello(args [][]byte) {
 
 // WatchLost reports whether a WATCH was lost with its connection, so that the next EXEC must return
 // null.
-func (v *State) WatchLost() bool { return v != nil && v.watchLost }
+func (s *State) WatchLost() bool { return s != nil && s.watchLost }
 
 // MarkDisconnected records that the upstream is closed, which loses any active WATCH.
-func (v *State) MarkDisconnected() {
-	if v != nil && v.watching {
-		v.watching, v.watchLost = false, true
+func (s *State) MarkDisconnected() {
+	if s != nil && s.watching {
+		s.watching, s.watchLost = false, true
 	}
 }
 
 // Unwatch records that no keys are watched.
-func (v *State) Unwatch() {
-	if v != nil {
-		v.watching, v.watchLost = false, false
+func (s *State) Unwatch() {
+	if s != nil {
+		s.watching, s.watchLost = false, false
 	}
 }
 
@@ -248,8 +248,8 @@ const (
 const subscriptionOverhead = 48
 
 // Subscribed reports whether there are subscriptions, so that messages may arrive.
-func (v *State) Subscribed() bool {
-	return v != nil && len(v.subs[familyChannel])+len(v.subs[familyPattern])+len(v.subs[familyShard]) > 0
+func (s *State) Subscribed() bool {
+	return s != nil && len(s.subs[familyChannel])+len(s.subs[familyPattern])+len(s.subs[familyShard]) > 0
 }
 
 // IsMessage reports whether an array whose first element is kind is a Pub/Sub message.
@@ -258,8 +258,8 @@ func IsMessage(kind []byte) bool {
 }
 
 // Confirm applies one subscribe or unsubscribe confirmation.
-func (v *State) Confirm(kind, channel []byte) {
-	v.changes++
+func (s *State) Confirm(kind, channel []byte) {
+	s.changes++
 	family := familyChannel
 	if len(kind) == 0 {
 		return
@@ -273,28 +273,28 @@ func (v *State) Confirm(kind, channel []byte) {
 		}
 	}
 	if bytes.HasSuffix(kind, []byte("unsubscribe")) {
-		if _, ok := v.subs[family][string(channel)]; ok {
-			delete(v.subs[family], string(channel))
-			v.subBytes -= len(channel) + subscriptionOverhead
+		if _, ok := s.subs[family][string(channel)]; ok {
+			delete(s.subs[family], string(channel))
+			s.subBytes -= len(channel) + subscriptionOverhead
 		}
 		return
 	}
-	if _, ok := v.subs[family][string(channel)]; !ok {
-		v.subscribe(family, string(channel), v.login)
+	if _, ok := s.subs[family][string(channel)]; !ok {
+		s.subscribe(family, string(channel), s.login)
 	}
 }
 
-func (v *State) subscribe(family int, channel string, login *Identity) {
-	if v.subs[family] == nil {
-		v.subs[family] = map[string]*Identity{}
+func (s *State) subscribe(family int, channel string, login *Identity) {
+	if s.subs[family] == nil {
+		s.subs[family] = map[string]*Identity{}
 	}
-	v.subs[family][channel] = login
-	v.subBytes += len(channel) + subscriptionOverhead
+	s.subs[family][channel] = login
+	s.subBytes += len(channel) + subscriptionOverhead
 }
 
 // Confirmations returns how many confirmations the server will send for a subscribe or unsubscribe
 // command.
-func (v *State) Confirmations(cmd []byte) int {
+func (s *State) Confirmations(cmd []byte) int {
 	args := resp.Args(nil, cmd)
 	if len(args) > 1 {
 		return len(args) - 1
@@ -306,5 +306,5 @@ func (v *State) Confirmations(cmd []byte) int {
 	case 's':
 		family = familyShard
 	}
-	return max(1, len(v.subs[family]))
+	return max(1, len(s.subs[family]))
 }

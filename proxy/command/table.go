@@ -66,7 +66,7 @@ func (t *Table) MayHave(name string) bool {
 func (t *Table) add(row []byte, nested bool) {
 	var name string
 	var flags flagSet
-	fields, container := 0, false
+	fields, hasSubcommands := 0, false
 	for field := range resp.Elements(row) {
 		switch fields++; fields {
 		case 1:
@@ -79,7 +79,7 @@ func (t *Table) add(row []byte, nested bool) {
 			}
 		case 10:
 			for sub := range resp.Elements(field) {
-				if container = true; !nested {
+				if hasSubcommands = true; !nested {
 					t.add(sub, true)
 				}
 			}
@@ -89,12 +89,12 @@ func (t *Table) add(row []byte, nested bool) {
 		flags |= flagBlocking
 	}
 	if name != "" {
-		t.routes[name] = flags.route(name, container)
+		t.routes[name] = flags.route(name, hasSubcommands)
 	}
 }
 
 // route combines the built-in Route of a command with the flags from the server.
-func (flags flagSet) route(name string, container bool) Route {
+func (flags flagSet) route(name string, hasSubcommands bool) Route {
 	r := builtinRoutes[name]
 	r.Reads = r.Reads || flags&flagReadonly != 0 && flags&(flagWrite|flagAdmin) == 0
 	r.Writes = r.Writes || flags&flagWrite != 0
@@ -107,13 +107,13 @@ func (flags flagSet) route(name string, container bool) Route {
 	r.Worded = r.Worded || flags&flagModule != 0
 	if r.Pin == PinNone && r.Kind != Script && !r.needsArgs {
 		r.applyFlags(flags, name)
-		if flags&(flagReadonly|flagWrite) == 0 && r.Kind == Plain && !container && !isStateless(name) {
+		if flags&(flagReadonly|flagWrite) == 0 && r.Kind == Plain && !hasSubcommands && !isStateless(name) {
 			r.Pin, r.Lasts, r.Kills = cmp.Or(r.Pin, PinUnknown), true, false
 		}
-		_, _, sub := strings.Cut(name, "|")
-		r.Turns = flags&categoryScripting != 0 && !container && !sub
+		_, _, isSubcommand := strings.Cut(name, "|")
+		r.Turns = flags&categoryScripting != 0 && !hasSubcommands && !isSubcommand
 	}
-	r.needsArgs = r.needsArgs || container
+	r.needsArgs = r.needsArgs || hasSubcommands
 	return r
 }
 

@@ -22,38 +22,38 @@ type transaction struct {
 }
 
 // InMulti reports whether a transaction is open.
-func (v *State) InMulti() bool { return v != nil && v.multi != nil }
+func (s *State) InMulti() bool { return s != nil && s.multi != nil }
 
 // Transient reports whether there is state that a reply may end: an open transaction or a pending
 // CLIENT CACHING.
-func (v *State) Transient() bool { return v != nil && (v.multi != nil || v.caching != nil) }
+func (s *State) Transient() bool { return s != nil && (s.multi != nil || s.caching != nil) }
 
 // ConsumeCaching records that a command was answered, which ends a pending CLIENT CACHING. Inside a
 // transaction, only EXEC ends it.
-func (v *State) ConsumeCaching() {
-	if v != nil && v.multi == nil {
-		v.caching = nil
+func (s *State) ConsumeCaching() {
+	if s != nil && s.multi == nil {
+		s.caching = nil
 	}
 }
 
 // Begin applies an accepted MULTI.
-func (v *State) Begin() {
-	v.changes++
-	v.multi = &transaction{}
+func (s *State) Begin() {
+	s.changes++
+	s.multi = &transaction{}
 }
 
 // End records that the transaction was executed or discarded. The server also unwatches all keys.
-func (v *State) End() {
-	v.changes++
-	v.multi, v.watching, v.watchLost = nil, false, false
+func (s *State) End() {
+	s.changes++
+	s.multi, s.watching, s.watchLost = nil, false, false
 }
 
 // Queue records a command that the server answered with +QUEUED. limit is the maximum number of
 // bytes retained for the whole transaction. pin, unless it is PinNone, is the reason why the
 // connection stays pinned after EXEC.
-func (v *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
-	v.changes++
-	t := v.multi
+func (s *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
+	s.changes++
+	t := s.multi
 	if len(cmd) == 0 || len(t.queue)+len(cmd) > limit {
 		t.queueLost, t.queue = true, nil
 	}
@@ -71,50 +71,50 @@ func (v *State) Queue(k Kind, cmd []byte, limit int, pin Pin) {
 // Refuse records that the server replied with an error instead of +QUEUED. EXEC will then abort,
 // and must also abort on the next node. The errors for a nested MULTI and for WATCH inside MULTI do
 // not abort the transaction.
-func (v *State) Refuse(k Kind, reply []byte) {
-	if !v.InMulti() || k == Exec || bytes.HasPrefix(reply, []byte("-ERR MULTI calls can not be nested")) ||
+func (s *State) Refuse(k Kind, reply []byte) {
+	if !s.InMulti() || k == Exec || bytes.HasPrefix(reply, []byte("-ERR MULTI calls can not be nested")) ||
 		bytes.HasPrefix(reply, []byte("-ERR WATCH inside MULTI is not allowed")) {
 		return
 	}
-	v.multi.aborts, v.multi.queue = true, nil
+	s.multi.aborts, s.multi.queue = true, nil
 }
 
 // Aborts reports whether the server will refuse to execute the transaction.
-func (v *State) Aborts() bool { return v.InMulti() && v.multi.aborts }
+func (s *State) Aborts() bool { return s.InMulti() && s.multi.aborts }
 
 // RecordRejected records that the proxy answered a command with an error instead of forwarding it.
 // An EXEC or DISCARD ends the open transaction; any other command makes it abort.
-func (v *State) RecordRejected(k Kind) {
+func (s *State) RecordRejected(k Kind) {
 	switch {
-	case !v.InMulti():
+	case !s.InMulti():
 	case k == Exec || k == NullExec || k == Discard:
-		v.End()
+		s.End()
 	default:
-		v.changes++
-		v.multi.queueLost, v.multi.queue = true, nil
+		s.changes++
+		s.multi.queueLost, s.multi.queue = true, nil
 	}
 }
 
 // Queued reports whether the open transaction will change the connection state, and if so returns
 // its commands. cmds is empty if they were not retained.
-func (v *State) Queued() (cmds []byte, stateful bool) {
-	if !v.InMulti() || !v.multi.stateful {
+func (s *State) Queued() (cmds []byte, stateful bool) {
+	if !s.InMulti() || !s.multi.stateful {
 		return nil, false
 	}
-	return v.multi.queue, true
+	return s.multi.queue, true
 }
 
 // AllQueued reports whether the open transaction is fully retained, has not started executing, and
 // match returns true for each of its commands. It returns true if no transaction is open.
-func (v *State) AllQueued(match func(cmd []byte) bool) bool {
-	if !v.InMulti() {
+func (s *State) AllQueued(match func(cmd []byte) bool) bool {
+	if !s.InMulti() {
 		return true
 	}
-	if v.multi.queueLost || v.multi.executing {
+	if s.multi.queueLost || s.multi.executing {
 		return false
 	}
 	var req resp.Request
-	for rest := v.multi.queue; len(rest) > 0; {
+	for rest := s.multi.queue; len(rest) > 0; {
 		n, _, _ := req.Scan(rest)
 		if !match(rest[:n]) {
 			return false
@@ -127,16 +127,16 @@ func (v *State) AllQueued(match func(cmd []byte) bool) bool {
 // ExecResults yields each element of an EXEC reply with its command. The command is empty for an
 // interleaved message, and if the commands were not retained. The pairing is wrong after a
 // subscription to several channels, which has one result per channel.
-func (v *State) ExecResults(frame []byte) iter.Seq2[[]byte, []byte] {
+func (s *State) ExecResults(frame []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(cmd, result []byte) bool) {
-		if !v.InMulti() {
+		if !s.InMulti() {
 			return
 		}
 		var req resp.Request
-		queue := v.multi.queue
+		queue := s.multi.queue
 		for result := range resp.Elements(frame) {
 			n := 0
-			if !v.IsInterleavedMessage(result) {
+			if !s.IsInterleavedMessage(result) {
 				n, _, _ = req.Scan(queue)
 			}
 			if !yield(queue[:n], result) {
@@ -149,59 +149,59 @@ func (v *State) ExecResults(frame []byte) iter.Seq2[[]byte, []byte] {
 
 // PinAfterExec returns the reason why the connection stays pinned after the transaction, or
 // PinNone.
-func (v *State) PinAfterExec() Pin {
-	if !v.InMulti() {
+func (s *State) PinAfterExec() Pin {
+	if !s.InMulti() {
 		return PinNone
 	}
-	return v.multi.pinAfterExec
+	return s.multi.pinAfterExec
 }
 
 // Execute applies an EXEC reply. frame is nil if the reply was too large to retain, in which case
 // all queued commands are assumed to have succeeded. More results may follow; see ExecInProgress.
 // onScript is called with each command that may have loaded a script, and its result.
-func (v *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
-	t, notExecuted := v.multi, len(frame) > 0 && (frame[0] == '-' || resp.IsNull(frame))
+func (s *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
+	t, notExecuted := s.multi, len(frame) > 0 && (frame[0] == '-' || resp.IsNull(frame))
 	switch {
 	case t == nil || notExecuted:
-		v.End()
+		s.End()
 		return
 	case len(t.queue) == 0: // there were no commands, or they were not retained
-		v.unknown = v.unknown || t.stateful
-		if t.pendingResults = v.countMessages(frame); t.pendingResults == 0 {
-			v.End()
+		s.unknown = s.unknown || t.stateful
+		if t.pendingResults = s.countMessages(frame); t.pendingResults == 0 {
+			s.End()
 		}
 		t.executing = true
 		return
-	case !t.stateful && !t.loadsScripts && (len(frame) == 0 || !v.Subscribed()):
-		v.End()
+	case !t.stateful && !t.loadsScripts && (len(frame) == 0 || !s.Subscribed()):
+		s.End()
 		return
 	}
 	if t.executing { // a large result arrived after the announced ones, and more may follow
-		v.MarkUnknown()
+		s.MarkUnknown()
 	}
 	t.executing = true
 	for result := range resp.Elements(frame) {
-		if !v.ExecInProgress() {
-			v.MarkUnknown() // there are more results than commands
+		if !s.ExecInProgress() {
+			s.MarkUnknown() // there are more results than commands
 			return
 		}
-		v.ApplyResult(result, onScript)
+		s.ApplyResult(result, onScript)
 	}
-	for len(frame) == 0 && v.ExecInProgress() {
-		v.ApplyResult(nil, onScript)
+	for len(frame) == 0 && s.ExecInProgress() {
+		s.ApplyResult(nil, onScript)
 	}
 }
 
 // ExecInProgress reports whether more results of EXEC are expected. The reply header announces one
 // element per command, but a subscription to n channels has n results, and messages may arrive
 // between results.
-func (v *State) ExecInProgress() bool { return v.InMulti() && v.multi.executing }
+func (s *State) ExecInProgress() bool { return s.InMulti() && s.multi.executing }
 
 // IsInterleavedMessage reports whether an element of an EXEC reply is a Pub/Sub message instead of
 // a result. RESP2 cannot deliver messages any other way, and Redis 7.0 puts messages there that a
 // transaction publishes to its own client.
-func (v *State) IsInterleavedMessage(result []byte) bool {
-	if len(result) == 0 || result[0] != '>' && (result[0] != '*' || v.RESP3() || !v.Subscribed()) {
+func (s *State) IsInterleavedMessage(result []byte) bool {
+	if len(result) == 0 || result[0] != '>' && (result[0] != '*' || s.RESP3() || !s.Subscribed()) {
 		return false
 	}
 	kind, _ := resp.FirstTwo(result)
@@ -210,10 +210,10 @@ func (v *State) IsInterleavedMessage(result []byte) bool {
 
 // countMessages returns the number of interleaved messages in an EXEC reply. The same number of
 // results follows after the frame.
-func (v *State) countMessages(frame []byte) (n int) {
-	if v.Subscribed() {
+func (s *State) countMessages(frame []byte) (n int) {
+	if s.Subscribed() {
 		for result := range resp.Elements(frame) {
-			if v.IsInterleavedMessage(result) {
+			if s.IsInterleavedMessage(result) {
 				n++
 			}
 		}
@@ -222,14 +222,14 @@ func (v *State) countMessages(frame []byte) (n int) {
 }
 
 // ApplyResult applies the next result of a queued command. result is nil if it was not retained.
-func (v *State) ApplyResult(result []byte, onScript func(cmd, result []byte)) {
-	if v.IsInterleavedMessage(result) {
+func (s *State) ApplyResult(result []byte, onScript func(cmd, result []byte)) {
+	if s.IsInterleavedMessage(result) {
 		return
 	}
-	t := v.multi
+	t := s.multi
 	if len(t.queue) == 0 {
 		if t.pendingResults--; t.pendingResults == 0 {
-			v.End()
+			s.End()
 		}
 		return
 	}
@@ -243,29 +243,29 @@ func (v *State) ApplyResult(result []byte, onScript func(cmd, result []byte)) {
 	case k.Subscription() && len(result) == 0:
 		args := resp.Args(nil, cmd)
 		if len(args) != 2 { // it may have had several results, so more may still follow
-			v.MarkUnknown()
+			s.MarkUnknown()
 		}
 		for _, channel := range args[1:] {
-			v.Confirm([]byte(Lower(args[0])), channel)
+			s.Confirm([]byte(Lower(args[0])), channel)
 		}
 	case k.Subscription():
 		if t.pendingResults == 0 {
-			t.pendingResults = v.Confirmations(cmd)
+			t.pendingResults = s.Confirmations(cmd)
 		}
-		v.Confirm(resp.FirstTwo(result))
+		s.Confirm(resp.FirstTwo(result))
 		if t.pendingResults--; t.pendingResults > 0 {
 			return
 		}
 	case k.Stateful():
-		v.Accept(k, cmd)
+		s.Accept(k, cmd)
 	}
 	if t.queue = t.queue[n:]; len(t.queue) == 0 {
-		v.End()
+		s.End()
 	}
 }
 
 // MayExecute reports whether the server would accept this EXEC: it has no arguments, and the client
 // is not in RESP2 subscribed mode.
-func (v *State) MayExecute(exec []byte) bool {
-	return len(resp.Args(nil, exec)) == 1 && (v.RESP3() || !v.Subscribed())
+func (s *State) MayExecute(exec []byte) bool {
+	return len(resp.Args(nil, exec)) == 1 && (s.RESP3() || !s.Subscribed())
 }
