@@ -150,10 +150,10 @@ func (h Hold) Wait(downAfter time.Duration) time.Duration {
 	return max(30*time.Second, downAfter+15*time.Second)
 }
 
-// Release selects when a new master may be used.
+// Release selects when held commands are released to a new master.
 type Release string
 
-// The release policies. Both hold commands until then, and neither loses any.
+// The release policies. With both, commands are held until the condition is met, and none are lost.
 const (
 	Promoted  Release = "promoted"  // the selected replica reports role:master
 	Confirmed Release = "confirmed" // a Sentinel's configuration also names it as the master

@@ -7,7 +7,8 @@ import (
 	"slices"
 )
 
-// On reports whether clients migrate to other nodes with a virtual address.
+// On reports whether client migration is enabled: when a virtual address moves to another node, its
+// clients move with it.
 func (h Handover) On() bool { return h.Address != "" }
 
 // Keys returns the certificate and CAs with which nodes authenticate each other. The caller must

@@ -25,8 +25,8 @@ type Keys struct {
 // KeyMaterial is an immutable snapshot of the certificate and CAs in use.
 type KeyMaterial struct {
 	Certificate *tls.Certificate // nil if not configured
-	Authorities *x509.CertPool   // nil means none, or the system roots
-	Fault       string           // why the current files are unusable; empty if they are usable
+	Authorities *x509.CertPool   // trusted CAs; nil without a CA file, in which case a TLS client uses the system roots
+	Fault       string           // error from the last attempt to reload the files; empty if it succeeded
 
 	version string // identifies the file versions that were loaded
 }

@@ -35,9 +35,9 @@ func Load(path string) (*Config, error) {
 	return d.result()
 }
 
-// LoadHealth returns the health section of a configuration, for commands that only query a running
-// holdfast. Their environment may lack the variables of the service. In that case the rest of the
-// file cannot be validated, and only errors in the health section are returned.
+// LoadHealth returns the health section of a configuration, for subcommands that only query a
+// running holdfast. Their environment may lack the variables of the service. In that case the rest
+// of the file cannot be validated, and only errors in the health section are returned.
 func LoadHealth(path string) (Health, error) {
 	d, err := load(path)
 	if err != nil {

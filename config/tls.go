@@ -41,7 +41,7 @@ func (t ServerTLS) On() bool { return t != ServerTLS{} }
 // Keys loads the certificate files. The caller must run Keys.Follow to pick up changes.
 func (t ServerTLS) Keys() (*Keys, error) { return newKeys(t.CertFile, t.KeyFile, t.ClientCAFile) }
 
-// Keys returns the client certificate and CAs that For uses, or nil if TLS is disabled.
+// Keys returns the client certificate and CAs that [ClientTLS.For] uses, or nil if TLS is disabled.
 func (t ClientTLS) Keys() *Keys {
 	if t.conf == nil {
 		return nil

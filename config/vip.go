@@ -14,14 +14,14 @@ type VIP struct {
 	Interface         string       `yaml:"interface"`           // with go-sockaddr templates expanded
 	Addresses         []netip.Addr `yaml:"addresses"`           // one IP family, unique across instances; assigned as /32 or /128
 	RouterID          int          `yaml:"router_id"`           // 1 to 255, unique per interface and family
-	Priority          int          `yaml:"priority"`            // 1 to 254, or 255 to own the addresses whenever possible
+	Priority          int          `yaml:"priority"`            // 1 to 254, or 255 to take the addresses at startup without an election
 	AdvertInterval    Duration     `yaml:"advert_interval"`     // whole seconds in version 2, multiples of 10ms in version 3
 	Version           int          `yaml:"version"`             // VRRP version: 2 or 3
 	Password          Secret       `yaml:"password"`            // up to 8 bytes, version 2 only; empty disables authentication
 	PasswordFile      string       `yaml:"password_file"`       // already read into Password
 	Source            netip.Addr   `yaml:"source"`              // source address of adverts; zero means the interface's first address
 	Peers             []netip.Addr `yaml:"peers"`               // addresses of all nodes, may include this node's; empty means multicast
-	Preempt           bool         `yaml:"preempt"`             // take the addresses from a live owner with lower priority
+	Preempt           bool         `yaml:"preempt"`             // take the addresses from a live VRRP master with lower priority
 	PreemptDelay      Duration     `yaml:"preempt_delay"`       // how long to wait before preempting
 	PreferLocalMaster int          `yaml:"prefer_local_master"` // added to the priority on the node that runs the Redis master
 	Checksum          Checksum     `yaml:"checksum"`            // for version 3 adverts over IPv4

@@ -7,7 +7,8 @@ import (
 )
 
 // Listen returns a listener for the inherited socket, and closes that file. If inherited is nil,
-// Listen binds address with Multipath TCP disabled, because such connections cannot be frozen.
+// Listen binds address with Multipath TCP disabled, because such connections cannot migrate (see
+// Freeze).
 func Listen(ctx context.Context, inherited *os.File, lc *net.ListenConfig, address string) (*net.TCPListener, error) {
 	var ln net.Listener
 	var err error

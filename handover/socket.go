@@ -11,12 +11,12 @@ import (
 // net/ipv4/tcp.c in Linux; tcp(7) does not describe it). Another machine that takes over the local
 // address can continue the connection, and the peer notices only a pause.
 type Socket struct {
-	Local netip.AddrPort `json:"Local"`
-	Peer  netip.AddrPort `json:"Peer"`
+	Local netip.AddrPort `json:"Local"` // the address that the client connected to
+	Peer  netip.AddrPort `json:"Peer"`  // the client's address
 
-	SegmentSize uint32  `json:"SegmentSize"`
+	SegmentSize uint32  `json:"SegmentSize"`      // maximum segment size (MSS)
 	Scales      *Scales `json:"Scales,omitempty"` // nil without window scaling
-	Selective   bool    `json:"Selective"`        // selective acknowledgements (SACK)
+	Selective   bool    `json:"Selective"`        // selective acknowledgements (SACK) are enabled
 	Stamped     bool    `json:"Stamped"`          // TCP timestamps are enabled
 	Clock       uint32  `json:"Clock"`            // current timestamp; the peer discards segments with an older one (PAWS)
 
@@ -36,14 +36,13 @@ type Scales struct {
 	Receive uint8 `json:"Receive"`
 }
 
-// repairWindow is struct tcp_repair_window of linux/tcp.h. Its fields are, in order, snd_wl1,
-// snd_wnd, max_window, rcv_wnd and rcv_wup.
+// repairWindow is struct tcp_repair_window of linux/tcp.h.
 type repairWindow struct {
-	UpdatedBy uint32 `json:"UpdatedBy"`
-	Send      uint32 `json:"Send"`
-	Largest   uint32 `json:"Largest"`
-	Receive   uint32 `json:"Receive"`
-	Told      uint32 `json:"Told"`
+	UpdatedBy uint32 `json:"UpdatedBy"` // snd_wl1: sequence number of the segment that last updated the send window
+	Send      uint32 `json:"Send"`      // snd_wnd: the send window
+	Largest   uint32 `json:"Largest"`   // max_window: the largest window that the peer has advertised
+	Receive   uint32 `json:"Receive"`   // rcv_wnd: the receive window
+	Told      uint32 `json:"Told"`      // rcv_wup: next expected sequence number when the receive window was last advertised
 }
 
 // Offsets and values in struct tcp_info of linux/tcp.h.

@@ -31,8 +31,8 @@ type event struct {
 }
 
 // Event returns e if it should be logged, adding the number of suppressed events of its kind.
-// Otherwise it returns nil, which zerolog ignores. text distinguishes events of one kind; it should
-// be empty if a peer controls it.
+// Otherwise it returns nil, which zerolog ignores. An event whose text differs from the last one
+// logged is logged sooner, so text should be empty if a remote peer controls it.
 func (l *Limit) Event(now time.Time, kind, text string, e *zerolog.Event) *zerolog.Event {
 	last := l.last[kind]
 	if last != nil {

@@ -18,10 +18,10 @@ const (
 	actionAlarm                          // log an error that needs an operator's attention (rate-limited)
 )
 
-// action is one step that the machine asks the router to run. Actions run in order. If adding the
-// addresses or refreshing the lease fails, the remaining actions are skipped; if sending fails,
-// they still run. In both cases the router then calls onStall if the lease was too old to refresh,
-// and onActionFailed otherwise.
+// action is one step that the state machine asks the router to run. Actions run in order. If adding
+// the addresses or refreshing the lease fails, the remaining actions are skipped; if sending fails,
+// they still run. After a failure the router calls onStall if the lease was too old to refresh, and
+// onActionFailed otherwise.
 type action struct {
 	kind   actionKind
 	advert advert // for actionSendAdvert
@@ -33,9 +33,9 @@ type action struct {
 
 // Alarm names, as used in Stats.Alarms.
 const (
-	alarmTwoOwners    = "two_owners"    // another router stays master although it should yield to this node's adverts
+	alarmTwoOwners    = "two_owners"    // another router stays master although this node's adverts should make it step down
 	alarmDuplicate255 = "duplicate_255" // two routers have priority 255, which only one may have
-	alarmStrayAddress = "stray_address" // a virtual address was added by another process, or is also on another interface or machine
+	alarmStrayAddress = "stray_address" // a virtual address was added by another process, or is also on another interface or host
 	alarmAddressList  = "address_list"  // another router advertises a different address list; version 3 only
 )
 

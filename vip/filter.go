@@ -128,8 +128,8 @@ func (f *advertFilter) checkConfig(a advert) *rejection {
 	if a.interval == 0 {
 		return reject(badInterval, "the sender's advert_interval is 0")
 	}
-	// In version 3 a different address list is only reported (RFC 5798 7.1), by the machine. An
-	// advert without addresses is invalid.
+	// In version 3 a different address list is no reason to reject an advert (RFC 5798 7.1);
+	// compareAddresses raises an alarm for it. An advert without addresses is invalid.
 	if a.version == 3 && len(a.addresses) > 0 {
 		return nil
 	}

@@ -16,7 +16,7 @@ const (
 	Closed                   // accepts no clients
 	Helpless                 // cannot connect clients to the Redis master, although other nodes may be able to
 	Lesser                   // degraded: serves, but perhaps not every client, or not through a failover
-	Able
+	Able                     // fully healthy
 )
 
 var standingNames = [...]string{"barred", "closed", "helpless", "lesser", "able"}
@@ -39,11 +39,16 @@ func (s *Standing) UnmarshalText(text []byte) error {
 
 // Fitness describes this node's ability to serve the clients of the virtual addresses.
 type Fitness struct {
-	Standing    Standing
-	Why         string    // reason if the standing is not Able
-	Waits       bool      // if Helpless: clients are held rather than refused, and moving the addresses would close their connections
-	Proved      time.Time // when this node last reached every Redis master
-	LocalMaster bool      // the Redis master runs on this node
+	Standing Standing
+	// Why is the reason for a Standing other than Able.
+	Why string
+	// Waits means that a Helpless node is holding its clients rather than refusing them. Moving the
+	// addresses would close their connections, so a master keeps sending its regular adverts.
+	Waits bool
+	// Proved is when this node last verified that it can reach every Redis master.
+	Proved time.Time
+	// LocalMaster means that the Redis master runs on this node.
+	LocalMaster bool
 
 	// Fit reports that this node could serve the clients. It means Able if Standing, Waits and
 	// Proved are all unset, and has no effect otherwise.

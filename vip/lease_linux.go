@@ -10,11 +10,13 @@ import (
 )
 
 // lease keeps the addresses on the interface with a short lifetime, which is refreshed before each
-// advert. It expires before a backup takes over: a backup waits at least three advert intervals,
-// and the kernel removes an address at most a second after its lifetime, which is in whole seconds.
-// So a killed or frozen master loses the addresses before another router adds them, and no process
-// has to remove them. This requires that the lifetime plus one second is at most three intervals.
-// With shorter intervals, both routers may have the addresses for the difference.
+// advert. A killed or frozen master thus loses the addresses before another router adds them, and
+// no process has to remove them.
+//
+// A backup waits at least three advert intervals before it takes over. The kernel counts the
+// lifetime in whole seconds and removes an address up to a second late. So the lifetime plus one
+// second must be at most three intervals. If the interval is too short for that, both routers may
+// have the addresses for the remaining time.
 //
 // The lease is never refreshed without an advert. Otherwise the addresses would stay longer than
 // the backups expect.

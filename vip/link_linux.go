@@ -184,7 +184,7 @@ func (l *link) foreignAddrProblem() string {
 }
 
 // otherInterfaceWithAddr returns the name of another local interface that has one of the addresses,
-// or "" if there is none. The machine would answer ARP requests for that address even while another
+// or "" if there is none. This host would answer ARP requests for that address even while another
 // node is master.
 func (l *link) otherInterfaceWithAddr() (name string) {
 	list, _ := l.handle.AddrList(nil, familyOf(l.addresses[0])) // on error, report none

@@ -2,7 +2,8 @@
 // implements VRRP, is wire-compatible with keepalived, and works on Linux only.
 //
 // In this package, master and backup are the VRRP roles. The master of Redis is always called the
-// Redis master.
+// Redis master. A node is a host that runs holdfast, an instance is one entry of the vip section,
+// and a router is one node's participant in an instance's election.
 //
 // The package maintains these invariants:
 //
@@ -108,7 +109,7 @@ type machine struct {
 	lastAnnounceAt, nextAnnounceAt time.Time // nextAnnounceAt is zero unless an announcement is postponed
 	otherMaster                    peer      // another router that also advertises as master
 	otherMasterSince               time.Time
-	conflictMAC                    string     // machine that answered the last conflict probe; "" if none
+	conflictMAC                    string     // MAC address that answered the last conflict probe; "" if none
 	previousMaster                 netip.Addr // the master that yielded to this node; invalid if none
 
 	lastPeer    peer // sender of the last accepted advert
@@ -199,8 +200,8 @@ func (m *machine) capInterval(interval time.Duration) time.Duration {
 	return interval
 }
 
-// priorityOwner is the priority of the address owner in VRRP, which becomes master without waiting
-// for other routers.
+// priorityOwner is the highest priority. A router that has it, which VRRP calls the address owner,
+// becomes master without waiting for other routers.
 const priorityOwner = 255
 
 // onAdvertAsBackup handles a master's advert in state Backup (RFC 9568 6.4.2).
@@ -301,9 +302,9 @@ func (m *machine) onInherit(now time.Time) []action {
 }
 
 // onYield makes a master yield the addresses to another node. The clients migrate there, unless
-// opts.Ending closes their connections first. If they migrate, the last advert has the normal
-// priority, so that other backups wait until that node has the addresses. If it never takes them,
-// the election decides.
+// opts.Ending is set, which closes their connections first. If they migrate, the last advert has
+// the normal priority, so that other backups wait until that node has the addresses. If it never
+// takes them, the election decides.
 func (m *machine) onYield(now time.Time, opts YieldOptions) []action {
 	m.setTime(now)
 	if m.state == Master {
@@ -364,8 +365,8 @@ func (m *machine) onAddrOnOtherInterface(now time.Time, name string) []action {
 	return m.finishInput()
 }
 
-// onConflictProbe handles the result of a conflict probe: the hardware address of another machine
-// that has one of the addresses, or "". The alarm needs the same result twice in a row, because the
+// onConflictProbe handles the result of a conflict probe: the hardware address of another host that
+// has one of the addresses, or "". The alarm needs the same result twice in a row, because the
 // previous master may still answer once.
 func (m *machine) onConflictProbe(now time.Time, mac string) []action {
 	m.setTime(now)

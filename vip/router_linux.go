@@ -20,8 +20,8 @@ import (
 // removes the addresses. The next master thus waits no longer than after a lost advert.
 const closeClientsTimeout = 200 * time.Millisecond
 
-// router runs one VRRP instance. Its goroutine owns the machine, the lease and the socket, and runs
-// the machine's actions. It must not block on anything else, including the log.
+// router runs one VRRP instance. Its goroutine owns the state machine, the lease and the socket,
+// and runs the state machine's actions. It must not block on anything else, including the log.
 type router struct {
 	vip          config.VIP
 	log          zerolog.Logger
@@ -55,9 +55,9 @@ type router struct {
 	calls           chan func()       // from Yield and TakeOver
 	events          chan netlinkEvent // from netlinkWatcher
 
-	filePassword config.Secret // last value read from the password file; the machine has the one in use
+	filePassword config.Secret // last value read from the password file; machine.vip has the one in use
 
-	inheriting bool // the old process was master and has left the addresses on the interface
+	inheriting bool // addresses on the interface are not leftovers: they come from the old process, or from before a Pause
 
 	sent, received, announced uint64
 	rejected, failures        map[string]uint64
@@ -284,7 +284,7 @@ func (r *router) closeSocket() {
 	}
 }
 
-// resyncAddrs reports to the machine any address changes whose events were missed.
+// resyncAddrs reports to the state machine any address changes whose events were missed.
 func (r *router) resyncAddrs() {
 	removed, added := r.link.resync()
 	if r.inheriting || !r.lock.locked() {
@@ -343,7 +343,7 @@ func (r *router) affectsSource(ev netlinkEvent) bool {
 	return r.socket == nil || ev.kind == eventAddrRemoved && ev.addr == r.socket.source
 }
 
-// handlePacket passes an accepted advert to the machine, and counts and logs a rejected one.
+// handlePacket passes an accepted advert to the state machine, and counts and logs a rejected one.
 func (r *router) handlePacket(d datagram) {
 	r.reloadPassword()
 	a, rejected := r.filter.accept(d)
@@ -359,7 +359,7 @@ func (r *router) handlePacket(d datagram) {
 	}
 }
 
-// apply runs actions, followed by those that the machine returns in response to a failure.
+// apply runs actions, followed by those that the state machine returns in response to a failure.
 func (r *router) apply(actions []action) {
 	for len(actions) > 0 {
 		err := r.runActions(actions)
@@ -418,7 +418,7 @@ func (r *router) runAction(a action) error {
 	case actionRequestYield:
 		select {
 		case r.yieldRequests <- r.vip.Name:
-		default: // the machine takes over after yieldTimeout anyway
+		default: // this node takes over after yieldTimeout anyway
 		}
 	case actionEnterState:
 		r.reportState(a)

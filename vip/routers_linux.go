@@ -23,8 +23,9 @@ type Routers struct {
 	yieldRequests   chan string
 }
 
-// FitnessRequests returns a channel that receives when the master on another node cannot serve. The
-// caller should then check every Redis master immediately and call SetFitness.
+// FitnessRequests returns a channel that receives a value when the VRRP master on another node
+// reports that it cannot serve clients. The caller should then check every Redis master immediately
+// and call SetFitness.
 func (rs *Routers) FitnessRequests() <-chan struct{} { return rs.fitnessRequests }
 
 // New prepares the configured instances. Their interfaces may still be missing or down. If a
@@ -127,7 +128,7 @@ func (rs *Routers) TakeOver(name, reason string) (isMaster bool) {
 }
 
 // callRouter runs fn in the named router's goroutine and waits for it. It does nothing if the
-// router has stopped or is paused.
+// router does not accept the call within closeClientsTimeout, as when it has stopped or is paused.
 func (rs *Routers) callRouter(name string, fn func(*router)) {
 	for _, r := range rs.routers {
 		if r.vip.Name != name {

@@ -34,7 +34,7 @@ const priorityResign = 0
 // advertInterval returns this node's configured advert interval.
 func (m *machine) advertInterval() time.Duration { return time.Duration(m.vip.AdvertInterval) }
 
-// priority returns the effective priority.
+// priority returns the effective priority, which is lowered while the node's fitness is poor.
 func (m *machine) priority() int {
 	switch {
 	case m.fitness.Standing <= Helpless && m.fitnessKnown:

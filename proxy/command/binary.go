@@ -23,7 +23,7 @@ func (s *State) AppendBinary(b []byte) ([]byte, error) {
 	return c.b, nil
 }
 
-// UnmarshalBinary decodes the output of AppendBinary. On error, v is reset to the state of a new
+// UnmarshalBinary decodes the output of AppendBinary. On error, s is reset to the state of a new
 // connection.
 func (s *State) UnmarshalBinary(b []byte) error {
 	*s = State{}

@@ -51,7 +51,7 @@ func (s *State) acceptClient(args [][]byte, cmd []byte) {
 		switch s.caching = nil; {
 		case !IsOption(args[2], "on"):
 			s.settings[settingTracking], s.deferredOptIn = nil, nil
-		case !s.Tracks() && OptsIn(args) && !s.watching: // otherwise the client has already sent it to the node on its own connection
+		case !s.Tracks() && OptsIn(args) && !s.watching: // otherwise the command was sent to the node, on an exclusive upstream
 			s.deferredOptIn = bytes.Clone(cmd)
 		default:
 			s.applyTracking(args)
@@ -132,9 +132,10 @@ func (s *State) IsOptIn(cmd []byte) bool { return len(cmd) > 0 && bytes.Equal(cm
 // Tracks reports whether client tracking is enabled on the node.
 func (s *State) Tracks() bool { return s != nil && s.settings[settingTracking] != nil }
 
-// TakeInvalidation reports whether the client's whole cache must be invalidated on a new
-// connection, because the node does not know which keys the client has read. It clears the
-// exemption for a client that has only just opted in.
+// TakeInvalidation reports whether a RESP3 client with tracking must be told to invalidate its
+// whole cache on a new connection, because the node does not know which keys the client has read.
+// The first call after a TakeOptIn inside a transaction returns false, because the client has
+// cached nothing yet.
 func (s *State) TakeInvalidation() bool {
 	if s == nil {
 		return false

@@ -47,13 +47,13 @@ func (s *State) Library() []byte {
 // Equal reports whether two labels are the same.
 func (l Label) Equal(o Label) bool { return slices.EqualFunc(l[:], o[:], bytes.Equal) }
 
-// Unnamed returns d without the connection's name, as after a RESET.
+// Unnamed returns l without the connection's name, as after a RESET.
 func (l Label) Unnamed() Label {
 	l[settingName] = nil
 	return l
 }
 
-// From returns the commands that change the label before to d.
+// From returns the commands that give the label l to a connection whose current label is before.
 func (l Label) From(before Label) (cmds [][]byte) {
 	for i, cmd := range l {
 		switch {
@@ -67,7 +67,7 @@ func (l Label) From(before Label) (cmds [][]byte) {
 	return cmds
 }
 
-// Restore returns the command that restores d after cmd, a CLIENT or HELLO, has changed part of the
+// Restore returns the command that restores l after cmd, a CLIENT or HELLO, has changed part of the
 // label. It returns nil if cmd does not change the label.
 func (l Label) Restore(cmd []byte) []byte {
 	i, args := 0, resp.Args(nil, cmd)

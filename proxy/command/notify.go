@@ -8,7 +8,7 @@ type Endpoint uint8
 
 // The numbers are part of the handover format.
 const (
-	EndpointUnasked      Endpoint = 0 // notifications are off
+	EndpointUnasked      Endpoint = 0 // notifications were not requested, or were turned off
 	EndpointAny          Endpoint = 1 // the proxy may choose
 	EndpointNone         Endpoint = 2 // notifications contain no address
 	EndpointInternalIP   Endpoint = 3
@@ -40,8 +40,8 @@ func ParseNotify(cmd []byte) (endpoint Endpoint, matched, valid bool) {
 	return endpoint, matched, valid
 }
 
-// Notify records the client's choice of maintenance notifications. The proxy sends them, not the
-// server.
+// Notify records the client's choice of maintenance notifications; it sends none. The proxy
+// implements these notifications, not the server.
 func (s *State) Notify(endpoint Endpoint) { s.notify = endpoint }
 
 // Notified returns the client's choice of maintenance notifications.

@@ -1,6 +1,7 @@
 package command
 
-// Pin is the reason why a client has a dedicated connection.
+// Pin is the reason why a client has an exclusive upstream: a connection to the server that no
+// other client uses.
 type Pin uint8
 
 // The numbers are part of the handover format.

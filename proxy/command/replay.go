@@ -10,9 +10,9 @@ import (
 type Step struct {
 	Cmd     []byte
 	Replies int    // number of replies, not counting Pub/Sub messages
-	Soft    bool   // an error reply is tolerated, for example from an older server
+	Soft    bool   // errors are tolerated, for example from an older server
 	What    string // name of the step in error messages
-	Alone   bool   // no other command may be in flight, as for any login
+	Alone   bool   // must be sent by itself, with no other command in flight; set for logins
 }
 
 // Abort is a command that no server implements, so queuing it aborts the transaction.

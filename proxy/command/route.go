@@ -14,21 +14,40 @@ import (
 // Route is everything known about a command before it is sent. It is derived from the command's
 // name, the server's COMMAND reply and, where relevant, the arguments.
 type Route struct {
-	Kind   Kind
-	Pin    Pin  // why it needs a dedicated connection; PinNone if it can share one
-	Lasts  bool // once accepted, it may have changed the connection in a way that the proxy cannot track
-	Turns  bool // it may run a script, during which the server replies BUSY to other clients
-	Kills  bool // it stops or inspects a running script, so it must not depend on a new connection, which a busy server would reject
-	Reads  bool // it changes nothing and is safe to resend
+	Kind Kind
+	// Pin is why the command needs an exclusive upstream, or PinNone if it can share one.
+	Pin Pin
+	// Lasts means that the pin is permanent once the command succeeds, because it may have changed
+	// the connection in a way that the proxy cannot track.
+	Lasts bool
+	// Turns means that the command may run a script or function, as EVAL and FCALL do. If that takes
+	// long, the server replies BUSY to other clients.
+	Turns bool
+	// Kills means that the command is allowed while a script runs, like SCRIPT KILL and FUNCTION
+	// STATS. It must not depend on a new connection, whose setup a busy server would reject.
+	Kills bool
+	// Reads means that the command is read-only, and thus safe to resend.
+	Reads bool
+	// Writes means that the command may write: it has the write or may_replicate flag, or is a
+	// scripting command that is not read-only.
 	Writes bool
-	Pauses bool // CLIENT PAUSE WRITE and FAILOVER pause it like a write, because it may be replicated
-	Roams  bool // it can be sent to a replica: one with the same data gives the same reply
-	Fast   bool // it never takes long
-	Blocks bool // it may block waiting for data
-	Worded bool // it can return custom errors, as scripts do, and may have written data before an error
-
-	UsesCursor  bool // it takes and returns a cursor, which is only valid on one server
-	ReportsRole bool // its reply may show whether the server is a master
+	// Pauses means that CLIENT PAUSE WRITE and FAILOVER delay the command, because it may be
+	// replicated. That applies to writes, and also to PUBLISH and PFCOUNT.
+	Pauses bool
+	// Roams means that a replica can serve the command: with the same data it gives the same reply.
+	Roams bool
+	// Fast means that the command has the server's fast flag, so it never takes long.
+	Fast bool
+	// Blocks means that the command may block waiting for data, like BLPOP.
+	Blocks bool
+	// Worded means that the command can return any error text, as scripts and module commands can.
+	// An error therefore does not prove that nothing was written, even if it looks like a refusal.
+	Worded bool
+	// UsesCursor means that the command takes and returns a cursor, which is only valid on one
+	// server.
+	UsesCursor bool
+	// ReportsRole means that the reply may show whether the server is a master.
+	ReportsRole bool
 
 	needsArgs bool // the route also depends on the arguments
 }
@@ -159,8 +178,8 @@ func (t *Table) Lookup(cmd []byte) Route {
 // knownClientSubcommands lists the CLIENT subcommands that leave the connection state known: they
 // are queries, affect other clients, or set something that State records. The value is true for
 // those that client libraries send on connect. These have one reply, and their effects are undone
-// immediately (see Label), so they can use a shared connection. Otherwise every client would need a
-// dedicated one.
+// immediately (see Label), so they can use a shared connection. Otherwise every client would need
+// an exclusive upstream.
 var knownClientSubcommands = map[string]bool{
 	"getname": true, "id": true, "reply": true, "setinfo": true, "setname": true,
 	"caching": false, "capa": false, "getredir": false, "help": false, "info": false, "kill": false, "list": false,

@@ -107,7 +107,7 @@ func (s *State) Known() bool { return s == nil || !s.unknown }
 func (s *State) MarkUnknown() { s.unknown = true }
 
 // Plain reports whether the state consists only of a user, a database, a protocol version and a
-// name. READONLY and CLIENT CAPA are ignored: they only matter on replicas, where WithoutRedirect
+// Label. READONLY and CLIENT CAPA are ignored: they only matter on replicas, where WithoutRedirect
 // compensates for them.
 func (s *State) Plain() bool {
 	return s == nil || !s.unknown && s.multi == nil && !s.watching && !s.watchLost && !s.ReceivesPushes() &&
@@ -257,7 +257,8 @@ func IsMessage(kind []byte) bool {
 	return string(kind) == "message" || string(kind) == "pmessage" || string(kind) == "smessage"
 }
 
-// Confirm applies one subscribe or unsubscribe confirmation.
+// Confirm applies one subscribe or unsubscribe confirmation. kind is its first element, such as
+// "subscribe" or "punsubscribe".
 func (s *State) Confirm(kind, channel []byte) {
 	s.changes++
 	family := familyChannel
