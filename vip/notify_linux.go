@@ -169,14 +169,15 @@ func addrStrings(addresses []netip.Addr) []string {
 	return strs
 }
 
-// cappedBuffer retains the first maxOutputBytes written to it and discards the rest.
-type cappedBuffer struct{ bytes.Buffer }
+// cappedBuffer retains the first maxOutputBytes written to it and discards the rest. The buffer
+// is not embedded, because io.Copy would call its ReadFrom instead of Write.
+type cappedBuffer struct{ buf bytes.Buffer }
 
 const maxOutputBytes = 1 << 10
 
 func (c *cappedBuffer) Write(b []byte) (int, error) {
-	c.Buffer.Write(b[:min(len(b), maxOutputBytes-c.Len())])
+	c.buf.Write(b[:min(len(b), maxOutputBytes-c.buf.Len())])
 	return len(b), nil
 }
 
-func (c *cappedBuffer) String() string { return strings.TrimSpace(c.Buffer.String()) }
+func (c *cappedBuffer) String() string { return strings.TrimSpace(c.buf.String()) }

@@ -65,6 +65,17 @@ func TestNotifierSanitizesReason(t *testing.T) {
 	}
 }
 
+func TestNotifierLimitsLoggedOutput(t *testing.T) {
+	log := &bytes.Buffer{}
+	n := newNotifier(config.VIP{NotifyFault: config.Command{"sh", "-c", "yes @ | head -n 100000"}}, zerolog.New(log))
+	go n.run()
+	n.notify(notification{state: notifyStateFault})
+	n.close()
+	if got := strings.Count(log.String(), "@"); got == 0 || got > maxOutputBytes {
+		t.Errorf("logged %d lines of output, want 1 to %d", got, maxOutputBytes)
+	}
+}
+
 // A command receives neither holdfast's passwords nor its capabilities.
 func TestNotifierHidesPasswordsAndCapabilities(t *testing.T) {
 	t.Setenv("HOLDFAST_REDIS_PASSWORD", "hunter2")
