@@ -52,7 +52,7 @@ func (d *loader) checkHandover(bound []endpoint) {
 	h := &d.Handover
 	if !h.On() {
 		if len(h.Peers) > 0 || h.CAFile != "" || h.CertFile != "" || h.KeyFile != "" {
-			d.errorf("handover.address", "is missing; set the address at which other nodes reach this one, or remove the other handover keys, which have no effect without it")
+			d.errorf("handover.address", "is missing; set the address at which other nodes reach this one, or remove peers, ca_file, cert_file and key_file, which have no effect without it")
 		}
 		return
 	}

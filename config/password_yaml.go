@@ -39,7 +39,7 @@ func (d *loader) decodePassword(key string, name, n *yaml.Node, password *Secret
 		switch rest = rest[len(passwordKey.FindString(rest)):]; {
 		case n.Value == "" && unspacedComment.MatchString(rest):
 			d.origin[key] = lineLabel(name.Line)
-			d.errorf(key, "begins with #, which starts a comment in YAML; %s, or a space after the # of a comment", msgQuotePassword)
+			d.errorf(key, "begins with #, which starts a comment in YAML; %s or, if it is a comment, add a space after the #", msgQuotePassword)
 		case strings.HasPrefix(strings.TrimSpace(rest), "!"):
 			d.origin[key] = lineLabel(name.Line)
 			d.errorf(key, msgSpecialCharacter)
