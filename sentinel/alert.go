@@ -55,19 +55,19 @@ func (m *stateMachine) attemptDeadline() (deadline time.Time) {
 	if m.manualFence.addr == m.addr {
 		deadline = m.manualFence.deadline
 	}
-	for addr, w := range m.sentinels {
+	for addr, s := range m.sentinels {
 		// Ignore attempts that began before the last change of master, and so ended with it. A
 		// Sentinel that is cut off from the others keeps retrying.
-		if w.failoverStartedAt.After(m.masterChangedAt) && !m.foreign[addr] {
-			deadline = laterOf(deadline, w.failoverStartedAt.Add(m.opts.fenceTimeout))
+		if s.failoverStartedAt.After(m.masterChangedAt) && !m.foreign[addr] {
+			deadline = laterOf(deadline, s.failoverStartedAt.Add(m.opts.fenceTimeout))
 		}
 	}
 	return deadline
 }
 
-// maxShortWait is the longest hold that counts as short. It is half of the client libraries' 10 s,
+// maxShortHold is the longest hold that counts as short. It is half of the client libraries' 10 s,
 // because a promotion restarts the fence timeout.
-const maxShortWait = 5 * time.Second
+const maxShortHold = 5 * time.Second
 
 // shortAlertDeadline returns when the alert stops being short, or zero if it is not short.
 //
@@ -78,19 +78,19 @@ const maxShortWait = 5 * time.Second
 // promoted replica.
 func (m *stateMachine) shortAlertDeadline() time.Time {
 	t, f, status := m.tallySentinels(), m.activeFence(), m.probes[m.addr].status
-	if m.opts.fenceTimeout > maxShortWait || m.conflict != "" || m.lineage.Refused || m.partitionReason(t) != "" {
+	if m.opts.fenceTimeout > maxShortHold || m.conflict != "" || m.lineage.Refused || m.partitionReason(t) != "" {
 		return time.Time{}
 	}
 	alive := (status == statusMaster || status == statusAuthRequired) && m.downVotes(t) == 0
-	e := &m.outage
+	o := &m.outage
 	switch {
-	case !e.active && alive && m.view.State == Serving:
+	case !o.active && alive && m.view.State == Serving:
 		return m.ifFuture(m.attemptDeadline())
-	case !e.active:
+	case !o.active:
 	case f != nil && m.probes[f.candidate].status == statusMaster:
-		return m.ifFuture(f.promotedAt.Add(maxShortWait))
+		return m.ifFuture(f.promotedAt.Add(maxShortHold))
 	case alive && (f != nil || m.manualFenceReason() != ""):
-		return m.ifFuture(e.Began.Add(maxShortWait))
+		return m.ifFuture(o.Began.Add(maxShortHold))
 	}
 	return time.Time{}
 }

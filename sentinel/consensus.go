@@ -35,7 +35,7 @@ type sentinelState struct {
 }
 
 // String identifies the Sentinel in reasons and logs.
-func (w *sentinelState) String() string { return "Sentinel " + w.addr }
+func (s *sentinelState) String() string { return "Sentinel " + s.addr }
 
 // sentinelTally is a count of the Sentinels that currently have a vote.
 type sentinelTally struct {
@@ -76,23 +76,23 @@ func (t sentinelTally) votesFor(addr string, epoch uint64) int {
 func (m *stateMachine) tallySentinels() sentinelTally {
 	last := make(map[string]*sentinelState) // by Sentinel; the state with the latest report
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
-		w := m.sentinels[addr]
-		if m.foreign[addr] || !m.isVoter(w) {
+		s := m.sentinels[addr]
+		if m.foreign[addr] || !m.isVoter(s) {
 			continue
 		}
-		key := cmp.Or(w.id, w.addr)
-		if len(m.clonesOf(w)) > 0 {
-			key = w.addr
+		key := cmp.Or(s.id, s.addr)
+		if len(m.clonesOf(s)) > 0 {
+			key = s.addr
 		}
-		if other := last[key]; other == nil || w.report.receivedAt.After(other.report.receivedAt) {
-			last[key] = w
+		if other := last[key]; other == nil || s.report.receivedAt.After(other.report.receivedAt) {
+			last[key] = s
 		}
 	}
 	var t sentinelTally
 	listers, unwatched := 0, make(map[string]int) // unwatched: how many Sentinels list each unwatched peer
 	for _, key := range slices.Sorted(maps.Keys(last)) {
-		w := last[key]
-		r := w.report
+		s := last[key]
+		r := s.report
 		if r.unknownMaster {
 			continue
 		}
@@ -102,7 +102,7 @@ func (m *stateMachine) tallySentinels() sentinelTally {
 			continue
 		}
 		t.reachable = append(t.reachable, r)
-		if w.overdueSince.IsZero() {
+		if s.overdueSince.IsZero() {
 			t.responsive++
 		}
 		if len(r.peers) > 0 {
@@ -174,12 +174,12 @@ func (m *stateMachine) markAheadSentinels(t sentinelTally) {
 	}
 	slices.Sort(epochs)
 	for _, r := range t.reachable {
-		w := m.sentinels[r.via]
+		s := m.sentinels[r.via]
 		switch behind := len(epochs) - t.majority(); {
 		case behind < 0 || r.epoch <= epochs[behind]:
-			w.aheadSince = time.Time{}
-		case w.aheadSince.IsZero():
-			w.aheadSince = m.now
+			s.aheadSince = time.Time{}
+		case s.aheadSince.IsZero():
+			s.aheadSince = m.now
 		}
 	}
 }
@@ -188,18 +188,18 @@ func (m *stateMachine) markAheadSentinels(t sentinelTally) {
 // other Sentinel lists it, or if the others have not adopted the epoch in time, although Sentinels
 // adopt any newer epoch they see. The others may simply be unable to hear from it, so a late epoch
 // still counts if the replication ids show that the failover really happened.
-func (m *stateMachine) isEpochIgnored(w *sentinelState) bool {
-	return !w.aheadSince.IsZero() && (!m.isListedByPeer(w) || m.now.Sub(w.aheadSince) >= propagationTimeout && !m.isPromotedReplica(w.report.addr))
+func (m *stateMachine) isEpochIgnored(s *sentinelState) bool {
+	return !s.aheadSince.IsZero() && (!m.isListedByPeer(s) || m.now.Sub(s.aheadSince) >= propagationTimeout && !m.isPromotedReplica(s.report.addr))
 }
 
 // ignoredEpochMessage explains to an operator why the epoch of w is ignored.
-func (m *stateMachine) ignoredEpochMessage(w *sentinelState) string {
-	if !m.isListedByPeer(w) {
+func (m *stateMachine) ignoredEpochMessage(s *sentinelState) string {
+	if !m.isListedByPeer(s) {
 		return fmt.Sprintf("%s reports master %s in epoch %d, but is ignored until another Sentinel knows it. "+
-			"If it belongs to another group of Sentinels, remove it from sentinel.addresses", w, w.report.addr, w.report.epoch)
+			"If it belongs to another group of Sentinels, remove it from sentinel.addresses", s, s.report.addr, s.report.epoch)
 	}
 	return fmt.Sprintf("%s reports master %s in epoch %d, but is ignored because the other Sentinels have not adopted that epoch. "+
-		"If it belongs to another group of Sentinels, remove it from sentinel.addresses; otherwise restart it", w, w.report.addr, w.report.epoch)
+		"If it belongs to another group of Sentinels, remove it from sentinel.addresses; otherwise restart it", s, s.report.addr, s.report.epoch)
 }
 
 // onlyConfirmsMaster reports whether a newer epoch names the current master, no Sentinel disagrees,
@@ -294,7 +294,7 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 	} else {
 		m.masterChangedAt = m.now
 	}
-	maps.DeleteFunc(m.probes, func(node string, _ probeResult) bool { return node != addr && !m.isCandidate(node) })
+	maps.DeleteFunc(m.probes, func(probed string, _ probeResult) bool { return probed != addr && !m.isCandidate(probed) })
 }
 
 // maxMinorityVeto is how long a single Sentinel can keep a master in place against the majority. A
@@ -344,11 +344,11 @@ func (m *stateMachine) recordRejectedReport(r report) {
 	if m.addr == "" || r.addr == m.addr {
 		return
 	}
-	w, kind := m.sentinels[r.via], "disputed epoch"
+	s, kind := m.sentinels[r.via], "disputed epoch"
 	switch {
-	case r.epoch > m.epoch && m.isEpochIgnored(w):
+	case r.epoch > m.epoch && m.isEpochIgnored(s):
 		m.counts.RejectedReports["newer epoch"]++
-		m.queueLog(levelWarn, "ignored epoch "+w.addr, "%s", m.ignoredEpochMessage(w))
+		m.queueLog(levelWarn, "ignored epoch "+s.addr, "%s", m.ignoredEpochMessage(s))
 		return
 	case r.epoch < m.epoch:
 		if r.startedAt.Sub(m.adoptedAt) < propagationTimeout {
@@ -357,5 +357,5 @@ func (m *stateMachine) recordRejectedReport(r report) {
 		kind = "older epoch"
 	}
 	m.counts.RejectedReports[kind]++
-	m.queueLog(levelInfo, kind, "ignoring %s, which reports master %s in epoch %d; the current master is %s in epoch %d", w, r.addr, r.epoch, m.addr, m.epoch)
+	m.queueLog(levelInfo, kind, "ignoring %s, which reports master %s in epoch %d; the current master is %s in epoch %d", s, r.addr, r.epoch, m.addr, m.epoch)
 }

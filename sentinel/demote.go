@@ -89,17 +89,17 @@ func (m *stateMachine) nextDemotion() (d demotion, at time.Time) {
 	if len(t.reachable) < t.majority() {
 		return demotion{}, time.Time{}
 	}
-	for _, old := range slices.Sorted(maps.Keys(m.oldMasters)) {
-		retired := m.oldMasters[old]
-		if old == m.addr || !retired.superseded || retired.seenAsReplica || retired.demoted || retired.skipReason != "" || retired.attempts >= maxDemoteAttempts {
+	for _, addr := range slices.Sorted(maps.Keys(m.oldMasters)) {
+		old := m.oldMasters[addr]
+		if addr == m.addr || !old.superseded || old.seenAsReplica || old.demoted || old.skipReason != "" || old.attempts >= maxDemoteAttempts {
 			continue
 		}
 		next := m.now
-		if !retired.attemptedAt.IsZero() {
-			next = retired.attemptedAt.Add(demoteInterval)
+		if !old.attemptedAt.IsZero() {
+			next = old.attemptedAt.Add(demoteInterval)
 		}
 		if d.oldMaster == "" || next.Before(at) {
-			d, at = demotion{oldMaster: old, newMaster: m.addr, announcedMaster: announced, runID: retired.runID, ackedOffset: retired.ackedOffset}, next
+			d, at = demotion{oldMaster: addr, newMaster: m.addr, announcedMaster: announced, runID: old.runID, ackedOffset: old.ackedOffset}, next
 		}
 	}
 	return d, at
@@ -110,21 +110,21 @@ func (m *stateMachine) nextDemotion() (d demotion, at time.Time) {
 func (p prober) demote(ctx context.Context, d demotion) demotionResult {
 	ctx, cancel := context.WithTimeout(ctx, p.timeout)
 	defer cancel()
-	out := demotionResult{demotion: d}
+	result := demotionResult{demotion: d}
 	oldProbe := p.probe(ctx, d.oldMaster)
 	if oldProbe.status == statusReplica {
-		return out
+		return result
 	}
 	newProbe := p.probe(ctx, d.newMaster)
 	if oldProbe.status != statusMaster || newProbe.status != statusMaster {
-		out.err = errors.New(cmp.Or(oldProbe.notMasterReason(), newProbe.notMasterReason()))
-		return out
+		result.err = errors.New(cmp.Or(oldProbe.notMasterReason(), newProbe.notMasterReason()))
+		return result
 	}
-	if out.skipReason = d.unsafeReason(oldProbe, newProbe); out.skipReason == "" {
-		out.saveErr, out.err = p.makeReplica(ctx, d)
-		out.demoted = out.err == nil
+	if result.skipReason = d.unsafeReason(oldProbe, newProbe); result.skipReason == "" {
+		result.saveErr, result.err = p.makeReplica(ctx, d)
+		result.demoted = result.err == nil
 	}
-	return out
+	return result
 }
 
 // notMasterReason returns why the probed node cannot be considered master, or "".

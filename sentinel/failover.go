@@ -37,16 +37,16 @@ type outage struct {
 }
 
 // markOnce sets *at to now if the outage is active and *at is still zero.
-func (e *outage) markOnce(at *time.Time, now time.Time) {
-	if e.active && at.IsZero() {
+func (o *outage) markOnce(at *time.Time, now time.Time) {
+	if o.active && at.IsZero() {
 		*at = now
 	}
 }
 
 // copyFenceTimes copies the selection and promotion times from the failover's fence.
-func (e *outage) copyFenceTimes(f *fence) {
-	if e.active && f != nil {
-		e.Selected, e.Promoted = f.selectedAt, f.promotedAt
+func (o *outage) copyFenceTimes(f *fence) {
+	if o.active && f != nil {
+		o.Selected, o.Promoted = f.selectedAt, f.promotedAt
 	}
 }
 

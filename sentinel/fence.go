@@ -38,8 +38,8 @@ func (m *stateMachine) activeFence() *fence {
 	return newest
 }
 
-func (f *fence) isNewerThan(g *fence) bool {
-	return cmp.Or(cmp.Compare(f.epoch, g.epoch), f.confirmedAt.Compare(g.confirmedAt), cmp.Compare(f.leaderID, g.leaderID)) > 0
+func (f *fence) isNewerThan(other *fence) bool {
+	return cmp.Or(cmp.Compare(f.epoch, other.epoch), f.confirmedAt.Compare(other.confirmedAt), cmp.Compare(f.leaderID, other.leaderID)) > 0
 }
 
 // isCandidate reports whether a failover in progress has selected addr for promotion.
@@ -82,9 +82,9 @@ func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
 	if m.fenceFailedAt.IsZero() || m.now.Sub(m.fenceFailedAt) > distrustPeriod || len(m.tallySentinels().reachable) < 2 {
 		return false
 	}
-	for addr, w := range m.sentinels {
+	for addr, s := range m.sentinels {
 		// Old Sentinel versions have no id and are identified by address.
-		if !m.foreign[addr] && w.id != leaderID && slices.ContainsFunc(w.report.peers, func(p member) bool { return p.id == leaderID || p.addr == leaderID }) {
+		if !m.foreign[addr] && s.id != leaderID && slices.ContainsFunc(s.report.peers, func(p member) bool { return p.id == leaderID || p.addr == leaderID }) {
 			return false
 		}
 	}
@@ -124,8 +124,8 @@ func (m *stateMachine) recordPromotionStart(leaderID, state string) {
 // master that has claimed the role for more than eight seconds, and demotes it immediately.
 func (m *stateMachine) sentinelsWithStaleRole(replica string) (sentinels []string) {
 	for _, r := range m.tallySentinels().reachable {
-		if slices.ContainsFunc(r.replicas, func(s Replica) bool {
-			return s.Address == replica && s.Role == "master" && !hasFlag(s.Flags, "promoted")
+		if slices.ContainsFunc(r.replicas, func(listed Replica) bool {
+			return listed.Address == replica && listed.Role == "master" && !hasFlag(listed.Flags, "promoted")
 		}) {
 			sentinels = append(sentinels, r.via)
 		}
@@ -141,8 +141,8 @@ func (m *stateMachine) revertRiskReason() string {
 		return ""
 	}
 	for _, addr := range m.staleSentinels {
-		if w := m.sentinels[addr]; w != nil && m.isRecent(w.report) && w.report.epoch < m.epoch {
-			return fmt.Sprintf("%s has not yet learned that %s was promoted, and may demote it as an old master", w, m.addr)
+		if s := m.sentinels[addr]; s != nil && m.isRecent(s.report) && s.report.epoch < m.epoch {
+			return fmt.Sprintf("%s has not yet learned that %s was promoted, and may demote it as an old master", s, m.addr)
 		}
 	}
 	return ""
@@ -179,12 +179,12 @@ func (f *fence) markPromoted(now time.Time, timeout time.Duration) {
 
 // fenceOnSwitch fences the old master after a switch event. The fence lasts until the poll
 // triggered by the event returns the new configuration or shows that the event is irrelevant.
-func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
-	epoch := w.trackSwitch(e)
+func (m *stateMachine) fenceOnSwitch(s *sentinelState, e event) {
+	epoch := s.trackSwitch(e)
 	if e.node == "" || e.node == m.addr {
 		return
 	}
-	m.raiseFence(e.id, e.receivedAt, epoch, e.node, fmt.Sprintf("%s sent %s for the new master %s", w, e.kind, e.node))
+	m.raiseFence(e.id, e.receivedAt, epoch, e.node, fmt.Sprintf("%s sent %s for the new master %s", s, e.kind, e.node))
 	if f := m.fences[e.id]; f != nil && f.candidate == e.node {
 		f.markPromoted(m.now, m.opts.fenceTimeout)
 	}
@@ -193,29 +193,29 @@ func (m *stateMachine) fenceOnSwitch(w *sentinelState, e event) {
 // trackSwitch records a switch event and returns its epoch, or 0 if that is unknown, as for the
 // +switch-master of a Sentinel that is not the leader. The leader's own +switch-master belongs to
 // the failover in which it promoted that node, and may arrive after the next failover has finished.
-func (w *sentinelState) trackSwitch(e event) (epoch uint64) {
+func (s *sentinelState) trackSwitch(e event) (epoch uint64) {
 	if e.kind == "+promoted-slave" {
-		w.promotedAddr = e.node
-		return w.failoverEpoch
+		s.promotedAddr = e.node
+		return s.failoverEpoch
 	}
-	if w.promotedAddr == e.node {
-		epoch = w.failoverEpoch
+	if s.promotedAddr == e.node {
+		epoch = s.failoverEpoch
 	}
-	w.promotedAddr = ""
+	s.promotedAddr = ""
 	return epoch
 }
 
 // syncFence updates the reporting Sentinel's fence to match its failover state. This is how the
 // start and end of a failover are noticed when events are lost.
 func (m *stateMachine) syncFence(r report) {
-	f, w := m.fences[r.id], m.sentinels[r.via]
+	f, s := m.fences[r.id], m.sentinels[r.via]
 	switch {
-	case isPromotionImminent(r.failoverState) && (f == nil || f.isResumedBy(r.candidate())) && r.startedAt.After(m.masterChangedAt) && r.startedAt.After(w.abortedAt):
-		m.raiseFence(r.id, r.startedAt, 0, r.candidate(), fmt.Sprintf("%s is leading a failover (failover-state %s)", w, r.failoverState))
+	case isPromotionImminent(r.failoverState) && (f == nil || f.isResumedBy(r.candidate())) && r.startedAt.After(m.masterChangedAt) && r.startedAt.After(s.abortedAt):
+		m.raiseFence(r.id, r.startedAt, 0, r.candidate(), fmt.Sprintf("%s is leading a failover (failover-state %s)", s, r.failoverState))
 		m.wantPoll = true
 	case isPromotionImminent(r.failoverState) && f != nil:
 		m.setCandidate(f, r.candidate())
-	case f != nil && !f.promotedAt.IsZero() && r.addr == f.candidate && r.epoch > m.epoch && m.now.Sub(w.aheadSince) < propagationTimeout:
+	case f != nil && !f.promotedAt.IsZero() && r.addr == f.candidate && r.epoch > m.epoch && m.now.Sub(s.aheadSince) < propagationTimeout:
 		// Keep the fence. This Sentinel alone is not trusted (see isEpochIgnored), but the others
 		// may still adopt its new master.
 	case !isPromotionImminent(r.failoverState) && f != nil && r.startedAt.After(f.confirmedAt):

@@ -70,27 +70,27 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 			g.tlsKeys[key] = keys
 		}
 	}
-	r := options{
+	opts := options{
 		release: f.Release, fenceTimeout: time.Duration(f.FenceTimeout), requireQuorum: f.RequireQuorum, demoteOldMaster: f.DemoteOldMaster, lineage: f.Lineage,
 		pollInterval: time.Duration(s.PollInterval), timeout: time.Duration(s.Timeout),
 	}
 	for name, login := range masters {
-		p := prober{nodes: g.nodes, login: login, timeout: r.timeout}
+		p := prober{nodes: g.nodes, login: login, timeout: opts.timeout}
 		probe := func(ctx context.Context, addr string) probeResult {
-			out := p.probe(ctx, addr)
+			result := p.probe(ctx, addr)
 			// If a replica replies at the master's address, the address may now belong to another
 			// node.
-			if v := out.status; v == statusTimeout || v == statusConnFailed || v == statusRoleUnknown || v == statusReplica && addr == g.trackers[name].View().Master {
+			if status := result.status; status == statusTimeout || status == statusConnFailed || status == statusRoleUnknown || status == statusReplica && addr == g.trackers[name].View().Master {
 				resolver.refresh(addr)
 			}
-			return out
+			return result
 		}
 		demote := func(ctx context.Context, d demotion) demotionResult {
-			out := p.demote(ctx, d)
-			out.warnUnsaved(g.trackers[name].log)
-			return out
+			result := p.demote(ctx, d)
+			result.warnUnsaved(g.trackers[name].log)
+			return result
 		}
-		g.trackers[name] = newTracker(name, r, probe, demote, g.pollNow, log)
+		g.trackers[name] = newTracker(name, opts, probe, demote, g.pollNow, log)
 		g.trackers[name].prober = p
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 	}
@@ -113,12 +113,12 @@ func (g *Group) Tracker(name string) *Tracker { return g.trackers[name] }
 // If several listeners share a master, the first one determines which replicas are eligible. It
 // must be called before Run.
 func (g *Group) ReplicaSelector(l config.Listener) *ReplicaSelector {
-	d := g.selectors[l.Master]
-	if d == nil {
-		d = newReplicaSelector(g.trackers[l.Master], l, g.log)
-		g.selectors[l.Master] = d
+	selector := g.selectors[l.Master]
+	if selector == nil {
+		selector = newReplicaSelector(g.trackers[l.Master], l, g.log)
+		g.selectors[l.Master] = selector
 	}
-	return d
+	return selector
 }
 
 // AddListenAddress records an address that this process listens on. The address is never dialled,
@@ -141,9 +141,9 @@ func (g *Group) requestReview() {
 }
 
 // sendPeerUpdate passes s to Run's goroutine. It blocks until s is received or ctx is done.
-func (g *Group) sendPeerUpdate(ctx context.Context, s peerUpdate) {
+func (g *Group) sendPeerUpdate(ctx context.Context, update peerUpdate) {
 	select {
-	case g.peerUpdates <- s:
+	case g.peerUpdates <- update:
 	case <-ctx.Done():
 	}
 }
@@ -158,8 +158,8 @@ func (g *Group) Run(ctx context.Context) {
 	for _, t := range g.trackers {
 		running.Go(func() { t.run(ctx) })
 	}
-	for _, d := range g.selectors {
-		running.Go(func() { d.run(ctx) })
+	for _, selector := range g.selectors {
+		running.Go(func() { selector.run(ctx) })
 	}
 	running.Go(func() { config.FollowPassword(ctx, g.log, g.conf.Password, g.conf.PasswordFile) })
 	for key, keys := range g.tlsKeys {
@@ -180,8 +180,8 @@ func (g *Group) Run(ctx context.Context) {
 		case <-g.reviewRequests:
 		case <-ctx.Done():
 			return
-		case s := <-g.peerUpdates:
-			r.applyPeerUpdate(s)
+		case update := <-g.peerUpdates:
+			r.applyPeerUpdate(update)
 		}
 	}
 }

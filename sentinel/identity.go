@@ -15,15 +15,15 @@ import (
 // is unknown or ambiguous. A name with several addresses of one family may refer to several
 // Sentinels.
 func (w *watcher) resolvedAddr() string {
-	a := w.pollState.Load()
+	poll := w.pollState.Load()
 	if literal, err := netip.ParseAddrPort(w.addr); err == nil {
 		return netip.AddrPortFrom(literal.Addr().Unmap(), literal.Port()).String()
 	}
-	if a.connected && a.remote.IsValid() {
-		return a.remote.String()
+	if poll.connected && poll.remote.IsValid() {
+		return poll.remote.String()
 	}
 	all := w.group.resolver.dialTargets(w.addr)
-	if a.certMismatch || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
+	if poll.certMismatch || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
 		return w.addr // after a certMismatch, the certificate may still be valid for the announced address
 	}
 	return all[0].String()
@@ -55,8 +55,8 @@ func sortedByPreference(all []*watcher) []*watcher {
 	for _, w := range all {
 		connected[w] = w.pollState.Load().connected
 	}
-	return slices.SortedStableFunc(slices.Values(all), func(a, b *watcher) int {
-		return cmp.Or(trueFirst(connected[a], connected[b]), trueFirst(a.configured, b.configured))
+	return slices.SortedStableFunc(slices.Values(all), func(poll, b *watcher) int {
+		return cmp.Or(trueFirst(connected[poll], connected[b]), trueFirst(poll.configured, b.configured))
 	})
 }
 
@@ -66,8 +66,8 @@ func sortedByPreference(all []*watcher) []*watcher {
 func withoutAliases(all []*watcher) []*watcher {
 	seen := make(map[string]bool)
 	return withoutDuplicates(all, func(w *watcher) bool {
-		a, addr := w.pollState.Load(), w.resolvedAddr()
-		alias := seen[addr] && !(a.connected && a.id != w.addr)
+		poll, addr := w.pollState.Load(), w.resolvedAddr()
+		alias := seen[addr] && !(poll.connected && poll.id != w.addr)
 		seen[addr] = true
 		return alias
 	})
@@ -83,8 +83,8 @@ func distinctWatchers(all []*watcher) []*watcher {
 	seen := make(map[identity]bool)
 	return withoutDuplicates(withoutAliases(all), func(w *watcher) bool {
 		key := identity{id: cmp.Or(*w.registryID.Load(), w.addr)}
-		if a := w.pollState.Load(); a.connected {
-			key = identity{a.id, a.runID, true}
+		if poll := w.pollState.Load(); poll.connected {
+			key = identity{poll.id, poll.runID, true}
 		}
 		alias := seen[key]
 		seen[key] = true
@@ -95,9 +95,9 @@ func distinctWatchers(all []*watcher) []*watcher {
 // withoutDuplicates returns a copy of all without the duplicates. It calls isDuplicate in order of
 // preference.
 func withoutDuplicates(all []*watcher, isDuplicate func(*watcher) bool) []*watcher {
-	out := make(map[*watcher]bool)
+	duplicate := make(map[*watcher]bool)
 	for _, w := range sortedByPreference(all) {
-		out[w] = isDuplicate(w)
+		duplicate[w] = isDuplicate(w)
 	}
-	return slices.DeleteFunc(slices.Clone(all), func(w *watcher) bool { return out[w] })
+	return slices.DeleteFunc(slices.Clone(all), func(w *watcher) bool { return duplicate[w] })
 }

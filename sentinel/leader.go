@@ -38,8 +38,8 @@ func (m *stateMachine) leaderLostReason() string {
 	reason := m.leader.failure
 	if reason == "" {
 		reason = "is not replying"
-		for _, w := range m.sentinels {
-			if w.id == m.leader.id && w.overdueSince.IsZero() && m.isRecent(w.report) {
+		for _, s := range m.sentinels {
+			if s.id == m.leader.id && s.overdueSince.IsZero() && m.isRecent(s.report) {
 				return ""
 			}
 		}

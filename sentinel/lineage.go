@@ -46,7 +46,7 @@ func parseReplHistory(info map[string]string) replHistory {
 
 // commonOffset returns the last offset that h shares with older. related is false if they have no
 // replication id in common. If either id is unknown, the data is assumed to be related.
-func (h replHistory) commonOffset(older replHistory) (until int64, related bool) {
+func (h replHistory) commonOffset(older replHistory) (lastCommon int64, related bool) {
 	switch {
 	case h.id == "" || older.id == "" || h.id == older.id:
 		return math.MaxInt64, true
@@ -63,11 +63,11 @@ func (h replHistory) commonOffset(older replHistory) (until int64, related bool)
 // missingBytes returns how many bytes of older, up to offset, h lacks. It returns 0 if that is
 // unknown.
 func (h replHistory) missingBytes(older replHistory, offset int64) int64 {
-	until, related := h.commonOffset(older)
+	lastCommon, related := h.commonOffset(older)
 	if !related {
 		return 0
 	}
-	return max(offset-until, 0)
+	return max(offset-lastCommon, 0)
 }
 
 // isPromotedReplica reports whether the last probe of addr shows a master that was a replica of the

@@ -24,14 +24,14 @@ type options struct {
 
 // maxReportAge returns how old a Sentinel's latest report may be for it to count as reachable. It
 // allows for one failed poll.
-func (r options) maxReportAge() time.Duration { return 2*r.pollInterval + r.timeout }
+func (o options) maxReportAge() time.Duration { return 2*o.pollInterval + o.timeout }
 
 // overdueAfter returns how long a Sentinel's reply may take before it counts as overdue.
-func (r options) overdueAfter() time.Duration { return r.timeout / overdueDivisor }
+func (o options) overdueAfter() time.Duration { return o.timeout / overdueDivisor }
 
 // majorityTimeout returns how long to wait for reports from a majority, at startup or after a
 // stall.
-func (r options) majorityTimeout() time.Duration { return 2 * r.timeout }
+func (o options) majorityTimeout() time.Duration { return 2 * o.timeout }
 
 // stateMachine decides which node is master for one master name. It has no sockets, clock or
 // goroutines, and it is deterministic. It is not safe for concurrent use.
@@ -49,7 +49,7 @@ type stateMachine struct {
 	createdAt time.Time
 	now       time.Time // time of the current input
 
-	stalledUntil time.Time // end of a stall of this process; zero once the information is fresh again
+	stallEndedAt time.Time // end of a stall of this process; zero once the information is fresh again
 
 	// Sentinels and their failovers.
 	sentinels     map[string]*sentinelState // by watched address
@@ -98,9 +98,9 @@ type stateMachine struct {
 	logQueue []logEntry
 }
 
-func newStateMachine(name string, r options, now time.Time) *stateMachine {
+func newStateMachine(name string, opts options, now time.Time) *stateMachine {
 	return &stateMachine{
-		name: name, opts: r, createdAt: now, now: now,
+		name: name, opts: opts, createdAt: now, now: now,
 		sentinels:  make(map[string]*sentinelState),
 		foreign:    make(map[string]bool),
 		groupIDs:   make(map[string]bool),
@@ -114,7 +114,7 @@ func newStateMachine(name string, r options, now time.Time) *stateMachine {
 
 // stallThreshold returns the gap between inputs that indicates a stall of this process or its host.
 // While a master is served, probes provide regular inputs.
-func (r options) stallThreshold() time.Duration { return 2 * (probeInterval + r.timeout) }
+func (o options) stallThreshold() time.Duration { return 2 * (probeInterval + o.timeout) }
 
 // advanceClock sets the time of the current input. After a long gap it marks all information as
 // stale.
@@ -122,7 +122,7 @@ func (m *stateMachine) advanceClock(now time.Time) {
 	gap := now.Sub(m.now)
 	m.now = now
 	if m.view.State == Serving && gap > m.opts.stallThreshold() {
-		m.stalledUntil = now
+		m.stallEndedAt = now
 		m.wantPoll = true
 		m.queueLog(levelWarn, "stall", "holdfast was stalled or suspended; checking the Sentinels and the master before forwarding more commands").setDuration("stalled_ms", gap)
 	}
@@ -152,14 +152,14 @@ func (m *stateMachine) tick(now time.Time) {
 func (m *stateMachine) setMembers(now time.Time, members []member) {
 	m.advanceClock(now)
 	removed := maps.Clone(m.sentinels)
-	for _, s := range members {
-		delete(removed, s.addr)
-		w := m.sentinels[s.addr]
-		if w == nil {
-			w = &sentinelState{member: s}
-			m.sentinels[s.addr] = w
+	for _, listed := range members {
+		delete(removed, listed.addr)
+		s := m.sentinels[listed.addr]
+		if s == nil {
+			s = &sentinelState{member: listed}
+			m.sentinels[listed.addr] = s
 		}
-		w.id = cmp.Or(w.report.id, s.id)
+		s.id = cmp.Or(s.report.id, listed.id)
 	}
 	for addr := range removed {
 		delete(m.sentinels, addr)
@@ -171,14 +171,14 @@ func (m *stateMachine) setMembers(now time.Time, members []member) {
 // handleReport handles a Sentinel's reply to a poll.
 func (m *stateMachine) handleReport(now time.Time, r report) {
 	m.advanceClock(now)
-	w := m.sentinels[r.via]
-	if w == nil || r.startedAt.Before(w.report.startedAt) {
+	s := m.sentinels[r.via]
+	if s == nil || r.startedAt.Before(s.report.startedAt) {
 		return
 	}
-	w.id, w.report, w.overdueSince = r.id, r, time.Time{}
+	s.id, s.report, s.overdueSince = r.id, r, time.Time{}
 	m.updateGroup()
-	for _, clone := range m.clonesOf(w) {
-		m.queueLog(levelWarn, "duplicate id", "%s", cloneMessage(w, clone))
+	for _, clone := range m.clonesOf(s) {
+		m.queueLog(levelWarn, "duplicate id", "%s", cloneMessage(s, clone))
 	}
 	switch {
 	case m.foreign[r.via]:
@@ -198,12 +198,12 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 // quorum are responsive.
 func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt time.Time) {
 	m.advanceClock(now)
-	w := m.sentinels[via]
-	if w == nil || !w.report.startedAt.Before(startedAt) {
+	s := m.sentinels[via]
+	if s == nil || !s.report.startedAt.Before(startedAt) {
 		return
 	}
-	if w.overdueSince.IsZero() {
-		w.overdueSince = startedAt
+	if s.overdueSince.IsZero() {
+		s.overdueSince = startedAt
 		m.wantPoll = true
 	}
 	m.updateState()
@@ -213,36 +213,36 @@ func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt tim
 func (m *stateMachine) handleEvent(now time.Time, e event) {
 	m.advanceClock(now)
 	m.countEvent(e.kind)
-	w := m.sentinels[e.via]
-	if w == nil || m.foreign[e.via] {
+	s := m.sentinels[e.via]
+	if s == nil || m.foreign[e.via] {
 		return // no longer watched, or in another group
 	}
 	m.wantPoll = true
-	if !e.receivedAt.Before(w.overdueSince) {
-		w.overdueSince = time.Time{}
+	if !e.receivedAt.Before(s.overdueSince) {
+		s.overdueSince = time.Time{}
 	}
 	if e.isAbort() {
-		w.failoverStartedAt, w.abortedAt = time.Time{}, e.receivedAt
+		s.failoverStartedAt, s.abortedAt = time.Time{}, e.receivedAt
 		m.abandoned = Abandoned{Times: m.abandoned.Times + 1, Why: strings.TrimPrefix(e.kind, abortEventPrefix), Last: e.receivedAt}
 	}
 	switch {
 	case e.kind == eventSubscribed:
-		w.announcedEpoch, w.failoverEpoch = 0, 0 // earlier events may have been missed
+		s.announcedEpoch, s.failoverEpoch = 0, 0 // earlier events may have been missed
 	case e.kind == "+new-epoch":
-		w.announcedEpoch = e.epoch
+		s.announcedEpoch = e.epoch
 	case e.kind == "+try-failover":
 		// sentinelStartFailover sends +new-epoch just before this event. That epoch will be the
 		// epoch of the configuration that results from the failover.
-		w.failoverEpoch, w.failoverStartedAt = w.announcedEpoch, m.now
+		s.failoverEpoch, s.failoverStartedAt = s.announcedEpoch, m.now
 	case isPromotionImminent(e.failoverState()):
 		candidate := ""
 		if e.instanceType == "slave" {
 			candidate = e.node
 		}
-		m.raiseFence(e.id, e.receivedAt, w.failoverEpoch, candidate, fmt.Sprintf("%s is leading a failover (%s)", w, e.kind))
+		m.raiseFence(e.id, e.receivedAt, s.failoverEpoch, candidate, fmt.Sprintf("%s is leading a failover (%s)", s, e.kind))
 		m.recordPromotionStart(e.id, e.failoverState())
 	case e.isSwitch():
-		m.fenceOnSwitch(w, e)
+		m.fenceOnSwitch(s, e)
 	case e.isAbort() && e.id == m.leader.id:
 		m.leader.failure = "sent " + e.kind
 	case e.isAbort():
@@ -309,32 +309,32 @@ func (m *stateMachine) setManualFence(now time.Time, f manualFence) {
 }
 
 // handleDemotion handles the result of an attempt to demote an old master.
-func (m *stateMachine) handleDemotion(now time.Time, out demotionResult) {
+func (m *stateMachine) handleDemotion(now time.Time, result demotionResult) {
 	m.advanceClock(now)
-	retired, ok := m.oldMasters[out.oldMaster]
+	old, ok := m.oldMasters[result.oldMaster]
 	if !ok {
 		return
 	}
-	retired.attempts++
-	retired.attemptedAt = now
+	old.attempts++
+	old.attemptedAt = now
 	switch {
-	case out.demoted:
-		retired.demoted = true
+	case result.demoted:
+		old.demoted = true
 		m.counts.Demotions++
-		m.queueLog(levelWarn, "demote", "the old master %s still reported role:master; holdfast made it a replica of %s and disconnected its clients", out.oldMaster, out.announcedMaster)
-	case out.skipReason != "":
-		retired.skipReason = fmt.Sprintf("%s and %s both report role:master and have different data: %s. holdfast leaves both unchanged; "+
-			"Sentinel will make %[1]s a replica of %[2]s, and any data that exists only on %[1]s will be lost", out.oldMaster, out.newMaster, out.skipReason)
+		m.queueLog(levelWarn, "demote", "the old master %s still reported role:master; holdfast made it a replica of %s and disconnected its clients", result.oldMaster, result.announcedMaster)
+	case result.skipReason != "":
+		old.skipReason = fmt.Sprintf("%s and %s both report role:master and have different data: %s. holdfast leaves both unchanged; "+
+			"Sentinel will make %[1]s a replica of %[2]s, and any data that exists only on %[1]s will be lost", result.oldMaster, result.newMaster, result.skipReason)
 		m.counts.FailedDemotions++
-		m.queueLog(levelWarn, "demote", "%s", retired.skipReason)
-	case out.err == nil:
-		retired.demoted = true
-		m.queueLog(levelInfo, "demote", "the old master %s is already a replica", out.oldMaster)
+		m.queueLog(levelWarn, "demote", "%s", old.skipReason)
+	case result.err == nil:
+		old.demoted = true
+		m.queueLog(levelInfo, "demote", "the old master %s is already a replica", result.oldMaster)
 	default:
 		m.counts.FailedDemotions++
-		m.queueLog(levelWarn, "demote", "cannot make the old master %s a replica of %s: %v", out.oldMaster, out.announcedMaster, out.err)
+		m.queueLog(levelWarn, "demote", "cannot make the old master %s a replica of %s: %v", result.oldMaster, result.announcedMaster, result.err)
 	}
-	m.oldMasters[out.oldMaster] = retired
+	m.oldMasters[result.oldMaster] = old
 }
 
 // takePollRequest reports whether all Sentinels should be polled now, and clears the request.
@@ -368,15 +368,15 @@ func (m *stateMachine) nextTick() time.Time {
 	if d, at := m.nextDemotion(); d.oldMaster != "" {
 		consider(at)
 	}
-	for _, w := range m.sentinels {
-		consider(w.report.receivedAt.Add(m.opts.maxReportAge()))
+	for _, s := range m.sentinels {
+		consider(s.report.receivedAt.Add(m.opts.maxReportAge()))
 	}
 	if m.addr == "" && !m.firstReportAt.IsZero() {
 		consider(m.firstReportAt.Add(m.opts.overdueAfter()))
 		consider(m.firstReportAt.Add(m.opts.majorityTimeout()))
 	}
-	if !m.stalledUntil.IsZero() {
-		consider(m.stalledUntil.Add(m.opts.majorityTimeout()))
+	if !m.stallEndedAt.IsZero() {
+		consider(m.stallEndedAt.Add(m.opts.majorityTimeout()))
 	}
 	return first
 }

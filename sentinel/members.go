@@ -35,10 +35,10 @@ type peerGroup struct {
 
 // compare orders peer groups by how likely they are to be the one that holdfast should use. The
 // result is negative if c is more likely than o, and 0 for a tie.
-func (c *peerGroup) compare(o *peerGroup) int {
-	order := cmp.Or(trueFirst(c.known > 1, o.known > 1), trueFirst(c.hasPastMember, o.hasPastMember), o.configured-c.configured)
-	if order == 0 && c.hasPastMember {
-		order = o.reachable - c.reachable
+func (g *peerGroup) compare(other *peerGroup) int {
+	order := cmp.Or(trueFirst(g.known > 1, other.known > 1), trueFirst(g.hasPastMember, other.hasPastMember), other.configured-g.configured)
+	if order == 0 && g.hasPastMember {
+		order = other.reachable - g.reachable
 	}
 	return order
 }
@@ -54,14 +54,14 @@ func trueFirst(a, b bool) int {
 }
 
 // masters returns the distinct master addresses that the members report.
-func (c *peerGroup) masters() []string {
-	var named []string
-	for _, w := range c.members {
-		if w.report.addr != "" && !slices.Contains(named, w.report.addr) {
-			named = append(named, w.report.addr)
+func (g *peerGroup) masters() []string {
+	var addrs []string
+	for _, s := range g.members {
+		if s.report.addr != "" && !slices.Contains(addrs, s.report.addr) {
+			addrs = append(addrs, s.report.addr)
 		}
 	}
-	return named
+	return addrs
 }
 
 // updateGroup uses the latest reports to determine which Sentinels belong to the group.
@@ -83,10 +83,10 @@ func (m *stateMachine) updateGroup() {
 			m.reportGroupConflict(ours, other)
 			return
 		}
-		for _, w := range other.members {
-			m.foreign[w.addr] = true
+		for _, s := range other.members {
+			m.foreign[s.addr] = true
 			if !agree {
-				m.queueLog(levelWarn, "foreign "+w.addr, "%s", m.foreignMessage(w))
+				m.queueLog(levelWarn, "foreign "+s.addr, "%s", m.foreignMessage(s))
 			}
 		}
 	}
@@ -95,14 +95,14 @@ func (m *stateMachine) updateGroup() {
 	}
 	m.groupReplaced = m.groupReplaced || !ours.hasPastMember && len(m.groupIDs) > 0
 	clear(m.groupIDs)
-	for _, w := range ours.members {
-		m.groupIDs[w.id] = true
+	for _, s := range ours.members {
+		m.groupIDs[s.id] = true
 	}
 }
 
-func (m *stateMachine) foreignMessage(w *sentinelState) string {
+func (m *stateMachine) foreignMessage(s *sentinelState) string {
 	return fmt.Sprintf("%s does not belong to this group of Sentinels: it and the others do not know each other, so "+
-		"holdfast ignores its reports about %q. Remove it from sentinel.addresses", w, m.name)
+		"holdfast ignores its reports about %q. Remove it from sentinel.addresses", s, m.name)
 }
 
 // reportGroupConflict handles two equally likely groups that report different masters. Only the
@@ -120,41 +120,41 @@ func (m *stateMachine) reportGroupConflict(a, b *peerGroup) {
 func (m *stateMachine) peerGroups() []*peerGroup {
 	var remaining []*sentinelState
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
-		if w := m.sentinels[addr]; !w.report.receivedAt.IsZero() && !w.report.unknownMaster && m.isVoter(w) {
-			remaining = append(remaining, w)
+		if s := m.sentinels[addr]; !s.report.receivedAt.IsZero() && !s.report.unknownMaster && m.isVoter(s) {
+			remaining = append(remaining, s)
 		}
 	}
 	var all []*peerGroup
 	for len(remaining) > 0 {
-		c := &peerGroup{members: remaining[:1:1]}
+		g := &peerGroup{members: remaining[:1:1]}
 		remaining = remaining[1:]
-		for i := 0; i < len(c.members); i++ {
-			remaining = slices.DeleteFunc(remaining, func(w *sentinelState) bool {
-				if c.members[i].listsPeer(w) || w.listsPeer(c.members[i]) {
-					c.members = append(c.members, w)
+		for i := 0; i < len(g.members); i++ {
+			remaining = slices.DeleteFunc(remaining, func(s *sentinelState) bool {
+				if g.members[i].listsPeer(s) || s.listsPeer(g.members[i]) {
+					g.members = append(g.members, s)
 					return true
 				}
 				return false
 			})
 		}
-		for _, w := range c.members {
-			c.known += 1 + len(w.report.peers)
-			c.hasPastMember = c.hasPastMember || m.groupIDs[w.id]
-			if m.isRecent(w.report) {
-				c.reachable++
-				if w.configured {
-					c.configured++
+		for _, s := range g.members {
+			g.known += 1 + len(s.report.peers)
+			g.hasPastMember = g.hasPastMember || m.groupIDs[s.id]
+			if m.isRecent(s.report) {
+				g.reachable++
+				if s.configured {
+					g.configured++
 				}
 			}
 		}
-		all = append(all, c)
+		all = append(all, g)
 	}
 	return all
 }
 
 // listsPeer reports whether w lists other as a peer, or is the same Sentinel at another address.
-func (w *sentinelState) listsPeer(other *sentinelState) bool {
-	return w.id == other.id || slices.ContainsFunc(w.report.peers, func(p member) bool {
+func (s *sentinelState) listsPeer(other *sentinelState) bool {
+	return s.id == other.id || slices.ContainsFunc(s.report.peers, func(p member) bool {
 		return p.id == other.id || other.id == other.addr && p.addr == other.addr // old versions have no id
 	})
 }
@@ -162,30 +162,30 @@ func (w *sentinelState) listsPeer(other *sentinelState) bool {
 // isVoter reports whether a Sentinel counts, including toward the size of a majority. It must be
 // configured, reachable, or listed by enough reachable Sentinels. Any other is left over from a
 // replaced set of Sentinels.
-func (m *stateMachine) isVoter(w *sentinelState) bool {
-	return w.configured && !m.isPresumedDuplicate(w) || m.isRecent(w.report) || isListedByEnough(m.countListings(w))
+func (m *stateMachine) isVoter(s *sentinelState) bool {
+	return s.configured && !m.isPresumedDuplicate(s) || m.isRecent(s.report) || isListedByEnough(m.countListings(s))
 }
 
 // isPresumedDuplicate reports whether a configured Sentinel is assumed to be one that the others
 // list under a different address, where it is already counted. Nothing links the two if it has
 // never replied and its name does not resolve, as with a stopped container.
-func (m *stateMachine) isPresumedDuplicate(w *sentinelState) bool {
-	if w.id != "" {
+func (m *stateMachine) isPresumedDuplicate(s *sentinelState) bool {
+	if s.id != "" {
 		return false
 	}
 	configured, listed := make(map[string]bool), make(map[string]bool) // keyed by id and by address
-	for _, o := range m.sentinels {
-		if o.configured {
-			configured[o.addr], configured[cmp.Or(o.id, o.addr)] = true, true
+	for _, other := range m.sentinels {
+		if other.configured {
+			configured[other.addr], configured[cmp.Or(other.id, other.addr)] = true, true
 		}
 	}
 	listers, unmatched := make(map[string]bool), make(map[string]int)
-	for addr, o := range m.sentinels {
-		if m.foreign[addr] || !m.isRecent(o.report) || len(o.report.peers) == 0 || listers[o.id] {
+	for addr, other := range m.sentinels {
+		if m.foreign[addr] || !m.isRecent(other.report) || len(other.report.peers) == 0 || listers[other.id] {
 			continue
 		}
-		listers[o.id] = true
-		for _, p := range o.report.peers {
+		listers[other.id] = true
+		for _, p := range other.report.peers {
 			if listed[p.addr] = true; !configured[p.addr] && !configured[p.id] {
 				unmatched[cmp.Or(p.id, p.addr)]++
 			}
@@ -197,22 +197,22 @@ func (m *stateMachine) isPresumedDuplicate(w *sentinelState) bool {
 			unassigned++
 		}
 	}
-	for _, o := range m.sentinels {
-		if o.configured && o.id == "" && !listed[o.addr] && o.addr < w.addr {
+	for _, other := range m.sentinels {
+		if other.configured && other.id == "" && !listed[other.addr] && other.addr < s.addr {
 			unassigned--
 		}
 	}
-	return unassigned > 0 && !listed[w.addr]
+	return unassigned > 0 && !listed[s.addr]
 }
 
 // countListings returns how many other reachable Sentinels of the group list w, and how many list
 // any peer.
-func (m *stateMachine) countListings(w *sentinelState) (listings, total int) {
+func (m *stateMachine) countListings(s *sentinelState) (listings, total int) {
 	for addr, other := range m.sentinels {
-		if other == w || other.id == w.id || m.foreign[addr] || !m.isRecent(other.report) || len(other.report.peers) == 0 {
+		if other == s || other.id == s.id || m.foreign[addr] || !m.isRecent(other.report) || len(other.report.peers) == 0 {
 			continue
 		}
-		if total++; other.listsPeer(w) {
+		if total++; other.listsPeer(s) {
 			listings++
 		}
 	}
@@ -226,19 +226,19 @@ func isListedByEnough(listings, total int) bool { return listings > 0 && 2*listi
 // isListedByPeer reports whether another Sentinel of the group lists w, or no other reachable one
 // lists any peer. That w lists the others proves nothing, because a copied sentinel.conf does the
 // same.
-func (m *stateMachine) isListedByPeer(w *sentinelState) bool {
-	listings, total := m.countListings(w)
+func (m *stateMachine) isListedByPeer(s *sentinelState) bool {
+	listings, total := m.countListings(s)
 	return listings > 0 || total == 0
 }
 
 // clonesOf returns the Sentinels that have the same id as w but are different processes, for
 // example because an image was cloned. Other Sentinels mistake them for one Sentinel whose address
 // keeps changing.
-func (m *stateMachine) clonesOf(w *sentinelState) (others []*sentinelState) {
+func (m *stateMachine) clonesOf(s *sentinelState) (others []*sentinelState) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
-		if o := m.sentinels[addr]; o != w && o.id == w.id && o.report.runID != w.report.runID && o.report.runID != "" && w.report.runID != "" &&
-			m.isRecent(o.report) && m.isRecent(w.report) {
-			others = append(others, o)
+		if other := m.sentinels[addr]; other != s && other.id == s.id && other.report.runID != s.report.runID && other.report.runID != "" && s.report.runID != "" &&
+			m.isRecent(other.report) && m.isRecent(s.report) {
+			others = append(others, other)
 		}
 	}
 	return others

@@ -25,27 +25,27 @@ const maxOldMasters = 64
 func (m *stateMachine) retireMaster(epoch uint64) {
 	if len(m.oldMasters) >= maxOldMasters {
 		oldest := ""
-		for addr, d := range m.oldMasters {
-			if oldest == "" || d.replacedAt.Before(m.oldMasters[oldest].replacedAt) {
+		for addr, old := range m.oldMasters {
+			if oldest == "" || old.replacedAt.Before(m.oldMasters[oldest].replacedAt) {
 				oldest = addr
 			}
 		}
 		delete(m.oldMasters, oldest)
 	}
-	d := oldMaster{epoch: epoch, replacedAt: m.now, superseded: epoch > m.epoch && !m.groupReplaced}
+	old := oldMaster{epoch: epoch, replacedAt: m.now, superseded: epoch > m.epoch && !m.groupReplaced}
 	if m.verified.addr == m.addr {
-		d.runID, d.ackedOffset = m.verified.runID, m.verified.ackedOffset
+		old.runID, old.ackedOffset = m.verified.runID, m.verified.ackedOffset
 	}
-	m.oldMasters[m.addr] = d
+	m.oldMasters[m.addr] = old
 }
 
-// isBarred reports whether addr is an old master that may not be served again yet. For about ten
+// isBlockedOldMaster reports whether addr is an old master that may not be served again yet. For about ten
 // seconds after a failover it still reports role:master, and a Sentinel could even select it in
 // that state. It may return once it has been seen as a replica and is reported in a newer epoch, or
 // once a majority reports it.
-func (m *stateMachine) isBarred(addr string, epoch uint64) bool {
-	d, ok := m.oldMasters[addr]
-	if !ok || d.seenAsReplica && epoch > d.epoch {
+func (m *stateMachine) isBlockedOldMaster(addr string, epoch uint64) bool {
+	old, ok := m.oldMasters[addr]
+	if !ok || old.seenAsReplica && epoch > old.epoch {
 		return false
 	}
 	t := m.tallySentinels()
@@ -56,11 +56,11 @@ func (m *stateMachine) isBarred(addr string, epoch uint64) bool {
 // master immediately but demotes it only ten seconds later, so a node counts as demoted only when
 // it reports that it replicates from the new master.
 func (m *stateMachine) recordDemotions(r report) {
-	for _, s := range r.replicas {
-		d, ok := m.oldMasters[s.Address]
-		if ok && !d.seenAsReplica && r.epoch >= d.epoch && s.Role == "slave" && s.Master == r.addr {
-			d.seenAsReplica = true
-			m.oldMasters[s.Address] = d
+	for _, replica := range r.replicas {
+		old, ok := m.oldMasters[replica.Address]
+		if ok && !old.seenAsReplica && r.epoch >= old.epoch && replica.Role == "slave" && replica.Master == r.addr {
+			old.seenAsReplica = true
+			m.oldMasters[replica.Address] = old
 		}
 	}
 }

@@ -37,22 +37,22 @@ type replicaCounts struct {
 
 // countReplicas updates the replica counts from a probe of the master.
 func (m *stateMachine) countReplicas(p probeResult) {
-	r, t := &m.replicas, m.tallySentinels()
-	r.reported, r.attached, r.responsive = true, p.attached, p.responsive
-	switch late := p.responsive*2 < r.expected; {
+	counts, t := &m.replicas, m.tallySentinels()
+	counts.reported, counts.attached, counts.responsive = true, p.attached, p.responsive
+	switch late := p.responsive*2 < counts.expected; {
 	case !late:
-		r.lateProbes = 0
+		counts.lateProbes = 0
 	case t.responsive < t.quorum:
-		r.lateProbes++
+		counts.lateProbes++
 	default:
-		r.lateProbes, m.wantPoll = 0, true // check whether the Sentinels still reply
+		counts.lateProbes, m.wantPoll = 0, true // check whether the Sentinels still reply
 	}
-	if len(t.reachable) < t.quorum && p.attached < r.expected {
+	if len(t.reachable) < t.quorum && p.attached < counts.expected {
 		return
 	}
-	r.countedWithQuorum = r.countedWithQuorum || len(t.reachable) >= t.quorum
-	if p.attached >= r.expected || m.now.Sub(r.expectedSeenAt) > replicaCountWindow {
-		r.expected, r.expectedSeenAt = p.attached, m.now
+	counts.countedWithQuorum = counts.countedWithQuorum || len(t.reachable) >= t.quorum
+	if p.attached >= counts.expected || m.now.Sub(counts.expectedSeenAt) > replicaCountWindow {
+		counts.expected, counts.expectedSeenAt = p.attached, m.now
 	}
 }
 
@@ -85,14 +85,14 @@ func (m *stateMachine) partitionReason(t sentinelTally) string {
 	if m.addr == "" || t.responsive >= t.quorum {
 		return ""
 	}
-	answering, qualifier := len(t.reachable), ""
-	if answering >= t.quorum {
+	replying, qualifier := len(t.reachable), ""
+	if replying >= t.quorum {
 		if m.replicas.lateProbes < lateProbeThreshold {
 			return ""
 		}
-		answering, qualifier = t.responsive, " in time"
+		replying, qualifier = t.responsive, " in time"
 	}
-	reason := noQuorumReason(answering, t.known, t.quorum, qualifier)
+	reason := noQuorumReason(replying, t.known, t.quorum, qualifier)
 	if m.opts.requireQuorum && qualifier == "" {
 		return reason
 	}

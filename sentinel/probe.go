@@ -40,41 +40,41 @@ func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) e
 // probe queries the role of a node on a new connection, using HELLO with the login and then INFO.
 // Each attempt is bounded by the timeout.
 func (p prober) probe(ctx context.Context, addr string) probeResult {
-	out := probeResult{addr: addr, startedAt: time.Now(), keys: -1}
-	err := p.queryRole(ctx, &out)
+	result := probeResult{addr: addr, startedAt: time.Now(), keys: -1}
+	err := p.queryRole(ctx, &result)
 	if node.IsConnClosed(err) && node.Hint(err) != "" {
-		err = p.queryRole(ctx, &out) // retry to distinguish a TLS misconfiguration from a node that was just killed
+		err = p.queryRole(ctx, &result) // retry to distinguish a TLS misconfiguration from a node that was just killed
 	}
 	switch {
-	case out.status != statusUnprobed:
+	case result.status != statusUnprobed:
 	case node.Refused(err):
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s replied with an error instead of its role: %v", addr, err)
+		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("%s replied with an error instead of its role: %v", addr, err)
 		switch {
 		case !node.LoginRefused(err):
 		case p.login == (config.Login{}):
-			out.status, out.reason = statusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
+			result.status, result.reason = statusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
 		default:
 			// Until the password file is updated, the clients' own logins verify the role, as if
 			// holdfast had no login.
-			out.loginRefused = true
-			out.status, out.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
+			result.loginRefused = true
+			result.status, result.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
 		}
 	case node.IsUnreachable(err) || ctx.Err() != nil:
-		out.status, out.reason = statusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))
+		result.status, result.reason = statusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))
 	case node.IsTLSFailure(err):
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
+		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
 	case node.IsConnClosed(err):
-		out.status, out.reason = statusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
+		result.status, result.reason = statusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
 	default:
-		out.status, out.reason = statusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
+		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
 	}
-	out.finishedAt = time.Now()
-	return out
+	result.finishedAt = time.Now()
+	return result
 }
 
 // queryRole connects to the node and fills in out.
-func (p prober) queryRole(ctx context.Context, out *probeResult) error {
-	return p.withConn(ctx, out.addr, func(c *node.Conn) error {
+func (p prober) queryRole(ctx context.Context, result *probeResult) error {
+	return p.withConn(ctx, result.addr, func(c *node.Conn) error {
 		replies, err := c.Pipeline( // requesting several sections in one command needs Redis 7
 			[]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "keyspace"})
 		if err != nil {
@@ -91,7 +91,7 @@ func (p prober) queryRole(ctx context.Context, out *probeResult) error {
 		if role == "" && info["role"] == "" {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
-		out.parseInfo(role, info)
+		result.parseInfo(role, info)
 		return nil
 	})
 }

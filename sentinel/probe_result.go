@@ -23,7 +23,7 @@ const (
 var probeStatusNames = [...]string{"unasked", "master", "replica", "loading", "locked", "mute", "silent", "gone"}
 
 // String returns the status as a metric label.
-func (v probeStatus) String() string { return probeStatusNames[v] }
+func (s probeStatus) String() string { return probeStatusNames[s] }
 
 // probeResult is the result of one role probe.
 type probeResult struct {
@@ -78,7 +78,7 @@ const (
 // holdfast back (see adoptMajorityConfig).
 func (m *stateMachine) handlePromotion(f *fence) {
 	f.markPromoted(m.now, m.opts.fenceTimeout)
-	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && f.epoch > m.epoch && !m.isBarred(f.candidate, f.epoch) {
+	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && f.epoch > m.epoch && !m.isBlockedOldMaster(f.candidate, f.epoch) {
 		m.adoptConfig(f.candidate, f.epoch, "promoted by the Sentinel that leads the failover")
 		m.leader = failoverLeader{id: f.leaderID}
 	}

@@ -102,9 +102,9 @@ func (r *registry) publish() {
 // One that is watched by address is rediscovered by the next poll of the others.
 func (r *registry) refreshNames() (failing bool) {
 	for _, e := range r.entries {
-		before, a := e.targets, e.watcher.pollState.Load()
+		oldTargets, poll := e.targets, e.watcher.pollState.Load()
 		e.targets = r.g.resolver.dialTargets(e.addr)
-		if e.watcher.isResponsive() || !a.connected && !e.watcher.lastPollFailed() {
+		if e.watcher.isResponsive() || !poll.connected && !e.watcher.lastPollFailed() {
 			continue
 		}
 		failing = r.g.resolver.refresh(e.addr) || failing
@@ -112,7 +112,7 @@ func (r *registry) refreshNames() (failing bool) {
 		if _, err := netip.ParseAddrPort(e.addr); err == nil || time.Since(e.redialledAt) < 2*time.Duration(r.g.conf.Timeout) {
 			continue
 		}
-		if a.connected && !slices.Contains(e.targets, a.remote) || !a.connected && !slices.Equal(before, e.targets) {
+		if poll.connected && !slices.Contains(e.targets, poll.remote) || !poll.connected && !slices.Equal(oldTargets, e.targets) {
 			e.redialledAt = time.Now()
 			e.watcher.redial()
 		}
@@ -122,15 +122,15 @@ func (r *registry) refreshNames() (failing bool) {
 
 // applyPeerUpdate adds the peers that a Sentinel has listed. It drops Sentinels that have moved or
 // have not been listed for forgetAfter.
-func (r *registry) applyPeerUpdate(s peerUpdate) {
-	from := r.entries[s.via]
+func (r *registry) applyPeerUpdate(update peerUpdate) {
+	from := r.entries[update.via]
 	if from == nil {
 		return
 	}
 	now := time.Now()
-	from.id, from.repliedAt = s.id, now
+	from.id, from.repliedAt = update.id, now
 	r.dropAliases(from)
-	for _, peer := range s.peers {
+	for _, peer := range update.peers {
 		if e := r.find(peer); e != nil {
 			e.listedAt = now
 		} else if r.canAddDiscovered(now) {
@@ -180,10 +180,10 @@ func (r *registry) canAddDiscovered(now time.Time) bool {
 
 // dropAliases drops discovered entries with the same id as the Sentinel that has just replied. If
 // that Sentinel is configured it drops all of them, otherwise only those whose last poll failed.
-func (r *registry) dropAliases(answered *registryEntry) {
+func (r *registry) dropAliases(replied *registryEntry) {
 	for _, e := range r.entries {
-		if e != answered && !e.watcher.configured && e.id == answered.id && (answered.watcher.configured || e.watcher.lastPollFailed()) {
-			r.drop(e, "the same Sentinel is watched at "+answered.addr)
+		if e != replied && !e.watcher.configured && e.id == replied.id && (replied.watcher.configured || e.watcher.lastPollFailed()) {
+			r.drop(e, "the same Sentinel is watched at "+replied.addr)
 		}
 	}
 }

@@ -70,7 +70,7 @@ type dataset struct {
 	replHistory
 	known           bool
 	loading         bool
-	unlinked        bool // a replica whose link to its master is down
+	linkDown        bool // a replica whose link to its master is down
 	empty           bool // it has no position in any replication stream
 	neverReplicated bool // nothing indicates that it has ever replicated
 }
@@ -81,9 +81,9 @@ type dataset struct {
 const NoOffset = 1
 
 func parseDataset(info map[string]string) dataset {
-	d := dataset{replHistory: parseReplHistory(info), loading: info["loading"] == "1", unlinked: info["master_link_status"] == "down"}
+	d := dataset{replHistory: parseReplHistory(info), loading: info["loading"] == "1", linkDown: info["master_link_status"] == "down"}
 	d.known = streamID(d.id) != 0
-	d.empty = d.unlinked && info["slave_repl_offset"] == strconv.Itoa(NoOffset)
+	d.empty = d.linkDown && info["slave_repl_offset"] == strconv.Itoa(NoOffset)
 	d.neverReplicated = d.prevID == "" && (info["role"] == "master" || info["master_link_down_since_seconds"] == "-1" && info["slave_repl_offset"] == "0")
 	return d
 }
@@ -161,7 +161,7 @@ func (s *ReplicaSelector) checkByProbe(ctx context.Context, addr string) error {
 
 // checkFitness returns an error if a probed replica must not serve. Where the probe lacks
 // information, it uses the Sentinels' latest report.
-func (d *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) error {
+func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) error {
 	if p.status != statusReplica && p.status != statusAuthRequired {
 		return errors.New(p.reason)
 	}
@@ -169,14 +169,14 @@ func (d *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	if !data.known {
 		data.empty = !r.LinkUp && r.Offset == NoOffset
 	}
-	if err := d.tracker.checkDataset(data); err != nil {
+	if err := s.tracker.checkDataset(data); err != nil {
 		return fmt.Errorf("%s %w", r.Address, err)
 	}
 	// Around a failover it may replicate from the previous or the next master. Both are listed as
 	// replicas.
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
-	if foreign && (!data.known || len(d.tracker.streams.all()) == 0) {
+	if foreign && (!data.known || len(s.tracker.streams.all()) == 0) {
 		return fmt.Errorf("%s replicates from another master, %s", r.Address, r.Master)
 	}
 	return nil

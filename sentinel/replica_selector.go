@@ -33,7 +33,7 @@ type ReplicaSelector struct {
 	probeErrors map[string]string    // the error of each such probe
 	linkedAt    time.Time            // when the current replica last had a link to its master
 	probedAt    time.Time            // when the last probe of the current replica finished
-	unlinked    bool                 // that probe found the link down
+	linkDown    bool                 // that probe found the link down
 	inherited   string               // the predecessor's replica; "" once this process serves one
 }
 
@@ -113,8 +113,8 @@ func (s *ReplicaSelector) Alert() *Alert { return s.noAlert }
 // VerifiedSince reports whether v is current and a probe that started after the given time has verified
 // its replica.
 func (s *ReplicaSelector) VerifiedSince(v *View, after time.Time) bool {
-	a := s.verified.Load()
-	return s.View() == v && a.seq == v.Seq && a.startedAt.After(after)
+	last := s.verified.Load()
+	return s.View() == v && last.seq == v.Seq && last.startedAt.After(after)
 }
 
 // Doubt reports evidence against v. The replica is then probed, and replaced if the probe fails.
@@ -138,14 +138,14 @@ func (s *ReplicaSelector) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case q := <-s.doubts:
-			if q.seq == s.View().Seq {
-				doubtReason = q.reason
+		case d := <-s.doubts:
+			if d.seq == s.View().Seq {
+				doubtReason = d.reason
 			}
-		case q := <-s.rejections:
-			if v := s.View(); q.seq == v.Seq {
-				doubtReason = q.reason
-				s.avoid(v.Master, q.reason)
+		case d := <-s.rejections:
+			if v := s.View(); d.seq == v.Seq {
+				doubtReason = d.reason
+				s.avoid(v.Master, d.reason)
 			}
 		case <-master.Superseded():
 			master = s.tracker.View()
@@ -180,7 +180,7 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 			return
 		}
 		p := s.tracker.probe(ctx, r.Address)
-		s.probedAt, s.unlinked = p.finishedAt, p.data.unlinked
+		s.probedAt, s.linkDown = p.finishedAt, p.data.linkDown
 		fitnessErr := s.checkFitness(r, p, master)
 		if routine && keepsView(v, p, fitnessErr == nil, master) {
 			return
@@ -216,7 +216,7 @@ func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 // replaces its data without closing its connections, and starts with a lost link, so an unlinked
 // replica is probed more often.
 func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
-	if s.unlinked || !r.LinkUp {
+	if s.linkDown || !r.LinkUp {
 		return now.Sub(s.probedAt) >= selectInterval
 	}
 	return now.Sub(s.probedAt) >= replicaProbeInterval
@@ -244,9 +244,9 @@ func keepsView(v *View, p probeResult, fit bool, master *View) bool {
 // bestReplica returns the replica that should serve, or nil if none can. The current replica keeps
 // its place unless it is down or excluded. It also loses to a linked replica if its own link has
 // been down for long or it is waiting for a full resynchronization.
-func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubtReason bool, now time.Time) (best *Replica) {
+func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool, now time.Time) (best *Replica) {
 	current := cmp.Or(s.View().Master, s.inherited)
-	inGracePeriod := !doubtReason && (!masterServed || now.Sub(s.linkedAt) < relinkTimeout)
+	inGracePeriod := !doubted && (!masterServed || now.Sub(s.linkedAt) < relinkTimeout)
 	rank := func(r *Replica) (n int) {
 		if r.LinkUp || !masterServed { // without a link, replica-serve-stale-data decides whether it replies
 			n += 4
@@ -256,7 +256,7 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubtReason b
 		}
 		if r.Address == current {
 			n++
-			if copying := r.Sync != "" && r.Sync != "online"; r.LinkUp || inGracePeriod && !copying {
+			if syncing := r.Sync != "" && r.Sync != "online"; r.LinkUp || inGracePeriod && !syncing {
 				n += 8
 			}
 		}

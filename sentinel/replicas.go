@@ -43,7 +43,7 @@ const maxListedReplicas = 1000
 // parseReplicas parses the reply to SENTINEL REPLICAS.
 func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 	for _, fields := range list[:min(len(list), maxListedReplicas)] {
-		s := Replica{
+		replica := Replica{
 			Address:   resolve(fields["ip"], fields["port"]),
 			RunID:     fields["runid"],
 			Flags:     fields["flags"],
@@ -53,18 +53,18 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 			Priority:  defaultPriority,
 			announced: net.JoinHostPort(fields["ip"], fields["port"]),
 		}
-		s.Offset, _ = strconv.ParseInt(fields["slave-repl-offset"], 10, 64)
+		replica.Offset, _ = strconv.ParseInt(fields["slave-repl-offset"], 10, 64)
 		if n, err := strconv.Atoi(fields["slave-priority"]); err == nil {
-			s.Priority = n
+			replica.Priority = n
 		}
-		s.Refused = r.ineligibleReason(fields, s.Priority)
+		replica.Refused = r.ineligibleReason(fields, replica.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"
 		// and master-host as "?", so only master-host is reliable.
 		if host := fields["master-host"]; host != "" && host != "?" {
-			s.Master = resolve(host, fields["master-port"])
+			replica.Master = resolve(host, fields["master-port"])
 		}
-		if s.Address != "" {
-			r.replicas = append(r.replicas, s)
+		if replica.Address != "" {
+			r.replicas = append(r.replicas, replica)
 		}
 	}
 	slices.SortFunc(r.replicas, func(a, b Replica) int {
@@ -165,7 +165,7 @@ func (m *stateMachine) currentReplicas() []Replica {
 	}
 	for i := range all {
 		r := &all[i]
-		at := slices.IndexFunc(m.verified.replicas, func(f connectedReplica) bool { return f.addr == r.announced })
+		at := slices.IndexFunc(m.verified.replicas, func(c connectedReplica) bool { return c.addr == r.announced })
 		if r.LinkUp = at >= 0 && m.verified.replicas[at].isAttached(maxAttachedLag); at >= 0 {
 			r.Offset, r.Sync = max(r.Offset, m.verified.replicas[at].offset), m.verified.replicas[at].state
 		}
@@ -207,26 +207,26 @@ func (m *stateMachine) recordOffset(p probeResult, newProcess bool) {
 		return
 	}
 	if m.offsetMarks = append(m.offsetMarks, offsetMark{p.finishedAt, p.offset}); len(m.offsetMarks) > maxOffsetMarks {
-		least := mostRedundantMark(m.offsetMarks)
-		m.offsetMarks = slices.Delete(m.offsetMarks, least, least+1)
+		i := mostRedundantMark(m.offsetMarks)
+		m.offsetMarks = slices.Delete(m.offsetMarks, i, i+1)
 	}
 }
 
 // mostRedundantMark returns the index of the mark whose neighbours are closest together relative to
 // their age.
-func mostRedundantMark(marks []offsetMark) (least int) {
+func mostRedundantMark(marks []offsetMark) (index int) {
 	now, smallest := marks[len(marks)-1].at, math.Inf(1)
 	for i := 1; i < len(marks)-1; i++ {
 		if gap := marks[i+1].at.Sub(marks[i-1].at).Seconds() / now.Sub(marks[i-1].at).Seconds(); gap < smallest {
-			least, smallest = i, gap
+			index, smallest = i, gap
 		}
 	}
-	return least
+	return index
 }
 
 // timeBehind returns how long ago the master passed offset.
 func (m *stateMachine) timeBehind(offset int64) time.Duration {
-	i := slices.IndexFunc(m.offsetMarks, func(k offsetMark) bool { return k.offset > offset })
+	i := slices.IndexFunc(m.offsetMarks, func(mark offsetMark) bool { return mark.offset > offset })
 	if i < 0 {
 		return 0
 	}

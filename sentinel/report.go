@@ -46,9 +46,9 @@ func (r report) hasConfig(c masterConfig) bool { return r.addr == c.addr && r.ep
 
 // candidate returns the replica that this Sentinel has selected for promotion, or "".
 func (r report) candidate() string {
-	for _, s := range r.replicas {
-		if hasFlag(s.Flags, "promoted") {
-			return s.Address
+	for _, replica := range r.replicas {
+		if hasFlag(replica.Flags, "promoted") {
+			return replica.Address
 		}
 	}
 	return ""

@@ -110,8 +110,8 @@ func (r *addrResolver) resolve(ctx context.Context, host, port string, priority 
 	if err != nil {
 		return "", err
 	}
-	if to := preferredAddr(addrs); !r.isListenAddr(to, port) {
-		return net.JoinHostPort(to.String(), port), nil
+	if ip := preferredAddr(addrs); !r.isListenAddr(ip, port) {
+		return net.JoinHostPort(ip.String(), port), nil
 	}
 	return "", fmt.Errorf("%w: %s", errOwnListener, net.JoinHostPort(host, port))
 }
@@ -121,10 +121,10 @@ var errOwnListener = errors.New("the Sentinel reports one of holdfast's own list
 
 // addListenAddr records an address that this process listens on.
 func (r *addrResolver) addListenAddr(address string) {
-	if at, err := netip.ParseAddrPort(address); err == nil {
+	if addr, err := netip.ParseAddrPort(address); err == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.listenAddrs[netip.AddrPortFrom(at.Addr().Unmap(), at.Port())] = true
+		r.listenAddrs[netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())] = true
 	}
 }
 
@@ -154,17 +154,17 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	n := r.entryFor(host)
-	n.usedAt, n.priority = time.Now(), n.priority || priority
+	entry := r.entryFor(host)
+	entry.usedAt, entry.priority = time.Now(), entry.priority || priority
 	switch {
-	case time.Since(n.finishedAt) >= dnsCacheTTL:
-		r.startLookup(host, n, false)
-	case n.addrs == nil:
-		r.retryLookup(host, n)
+	case time.Since(entry.finishedAt) >= dnsCacheTTL:
+		r.startLookup(host, entry, false)
+	case entry.addrs == nil:
+		r.retryLookup(host, entry)
 	}
-	if done := n.done; done != nil && !n.retrying {
-		if n.addrs != nil {
-			waitCtx, cancel := context.WithDeadline(ctx, n.startedAt.Add(dnsRefreshWait))
+	if done := entry.done; done != nil && !entry.retrying {
+		if entry.addrs != nil {
+			waitCtx, cancel := context.WithDeadline(ctx, entry.startedAt.Add(dnsRefreshWait))
 			defer cancel()
 			ctx = waitCtx
 		}
@@ -176,10 +176,10 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 		r.mu.Lock()
 	}
 	switch {
-	case n.addrs != nil:
-		return n.addrs, nil
-	case n.err != nil:
-		return nil, fmt.Errorf("resolving %s: %s", host, lookupErrorText(n.err))
+	case entry.addrs != nil:
+		return entry.addrs, nil
+	case entry.err != nil:
+		return nil, fmt.Errorf("resolving %s: %s", host, lookupErrorText(entry.err))
 	}
 	return nil, fmt.Errorf("resolving %s: no DNS reply yet", host)
 }
@@ -201,29 +201,29 @@ func (r *addrResolver) refresh(addr string) (found bool) {
 }
 
 // retryLookup starts a lookup before the cached result expires, unless that result is very recent.
-func (r *addrResolver) retryLookup(host string, n *hostEntry) {
+func (r *addrResolver) retryLookup(host string, entry *hostEntry) {
 	now := time.Now()
-	if now.Sub(n.failedAt) > dnsCacheTTL {
-		n.failingSince = now
+	if now.Sub(entry.failedAt) > dnsCacheTTL {
+		entry.failingSince = now
 	}
-	n.failedAt = now
-	gap := fastRetryInterval
-	if now.Sub(n.failingSince) > fastRetryPeriod {
-		gap = slowRetryInterval
+	entry.failedAt = now
+	interval := fastRetryInterval
+	if now.Sub(entry.failingSince) > fastRetryPeriod {
+		interval = slowRetryInterval
 	}
-	if now.Sub(n.finishedAt) >= gap {
-		r.startLookup(host, n, true)
+	if now.Sub(entry.finishedAt) >= interval {
+		r.startLookup(host, entry, true)
 	}
 }
 
 // startLookup starts a lookup in a new goroutine, unless one is running for this host or maxLookups
 // is reached.
-func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
-	if n.done != nil || r.closed || !n.priority && r.activeLookups >= maxLookups {
+func (r *addrResolver) startLookup(host string, entry *hostEntry, retrying bool) {
+	if entry.done != nil || r.closed || !entry.priority && r.activeLookups >= maxLookups {
 		return
 	}
 	done := make(chan struct{})
-	n.done, n.startedAt, n.retrying = done, time.Now(), retrying
+	entry.done, entry.startedAt, entry.retrying = done, time.Now(), retrying
 	r.activeLookups++
 	r.lookups.Go(func() {
 		ctx, cancel := context.WithTimeout(r.lookupCtx, lookupTimeout)
@@ -232,13 +232,13 @@ func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.activeLookups--
-		if len(addrs) > 0 && !n.finishedAt.IsZero() && !sameAddresses(addrs, n.addrs) {
+		if len(addrs) > 0 && !entry.finishedAt.IsZero() && !sameAddresses(addrs, entry.addrs) {
 			defer r.onChange()
 		}
-		if n.done, n.finishedAt, n.err = nil, time.Now(), err; len(addrs) > 0 {
-			n.addrs = addrs
+		if entry.done, entry.finishedAt, entry.err = nil, time.Now(), err; len(addrs) > 0 {
+			entry.addrs = addrs
 		} else if err == nil {
-			n.err = errors.New("no address found")
+			entry.err = errors.New("no address found")
 		}
 		close(done)
 	})
@@ -246,8 +246,8 @@ func (r *addrResolver) startLookup(host string, n *hostEntry, retrying bool) {
 
 // sameAddresses reports whether a and b contain the same addresses. It ignores the order, which DNS
 // servers rotate.
-func sameAddresses(a, r []netip.Addr) bool {
-	return len(a) == len(r) && !slices.ContainsFunc(a, func(ip netip.Addr) bool { return !slices.Contains(r, ip) })
+func sameAddresses(a, b []netip.Addr) bool {
+	return len(a) == len(b) && !slices.ContainsFunc(a, func(ip netip.Addr) bool { return !slices.Contains(b, ip) })
 }
 
 // lookupErrorText returns the text of a lookup error without the host name. Returning a string
@@ -263,22 +263,22 @@ func lookupErrorText(err error) string {
 // entryFor returns the cache entry for host, creating it if needed. If the cache is full, it evicts
 // the least recently used entry; entries of masters and Sentinels are evicted last.
 func (r *addrResolver) entryFor(host string) *hostEntry {
-	if n := r.hosts[host]; n != nil {
-		return n
+	if entry := r.hosts[host]; entry != nil {
+		return entry
 	}
 	if len(r.hosts) >= maxHosts {
 		hosts := slices.Collect(maps.Keys(r.hosts))
-		delete(r.hosts, slices.MinFunc(hosts, func(a, c string) int {
-			one, other := r.hosts[a], r.hosts[c]
+		delete(r.hosts, slices.MinFunc(hosts, func(a, b string) int {
+			one, other := r.hosts[a], r.hosts[b]
 			if one.priority != other.priority {
 				return map[bool]int{true: 1, false: -1}[one.priority]
 			}
 			return one.usedAt.Compare(other.usedAt)
 		}))
 	}
-	n := new(hostEntry)
-	r.hosts[host] = n
-	return n
+	entry := new(hostEntry)
+	r.hosts[host] = entry
+	return entry
 }
 
 // resolveCached returns the address to dial if it is known without a lookup, or "". It never
@@ -320,5 +320,5 @@ func (r *addrResolver) applyAddressMap(host, port string) (string, string, error
 
 // preferredAddr picks one address deterministically: the lowest, with IPv4 before IPv6.
 func preferredAddr(addrs []netip.Addr) netip.Addr {
-	return slices.MinFunc(addrs, func(a, r netip.Addr) int { return a.Unmap().Compare(r.Unmap()) }).Unmap()
+	return slices.MinFunc(addrs, func(a, b netip.Addr) int { return a.Unmap().Compare(b.Unmap()) }).Unmap()
 }

@@ -71,8 +71,8 @@ func (r *addrResolver) translate(e endpoint) (mapped, resolved string) {
 // cachedAddrs returns the cached addresses of host, which may be an IP literal. The caller holds
 // r.mu.
 func (r *addrResolver) cachedAddrs(host string) []netip.Addr {
-	if n := r.hosts[host]; n != nil {
-		return n.addrs
+	if entry := r.hosts[host]; entry != nil {
+		return entry.addrs
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}

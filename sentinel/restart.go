@@ -78,9 +78,9 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 }
 
 // queryInfo returns the fields of the named INFO sections of a node, or nil if any request fails.
-func (p prober) queryInfo(ctx context.Context, addr string, names ...string) map[string]string {
+func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) map[string]string {
 	var commands [][]string
-	for _, name := range names {
+	for _, name := range sections {
 		commands = append(commands, []string{"INFO", name})
 	}
 	info := make(map[string]string)
@@ -131,15 +131,15 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	old := p.restart.advanceSample(l.Accepted)
 	detail := fmt.Sprintf("it had run id %.8s and %s at offset %d, and now has run id %.8s and %s at offset %d",
 		old.RunID, describeKeys(old.Keys), old.Offset, p.runID, describeKeys(p.keys), p.offset)
-	until, related := p.history.commonOffset(old.history())
+	lastCommon, related := p.history.commonOffset(old.history())
 	loaded := related && p.history.prevID != "" // it loaded a snapshot of the old data
 	discarded := !l.Refused && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
-	complete := loaded && until >= old.Offset && !discarded
+	complete := loaded && lastCommon >= old.Offset && !discarded
 	outcome := "with OLDER data"
 	switch {
 	case p.keys == 0 && old.Keys > 0 && !complete:
 		outcome = "EMPTY"
-	case related && until < old.Offset:
+	case related && lastCommon < old.Offset:
 	case !related && p.keys >= 0 && 2*p.keys < old.Keys:
 		outcome = "with DIFFERENT data"
 	case !related && p.history.usesSnapshots && old.Backlog && (p.keys > 0 || old.Keys > 0):
@@ -147,7 +147,7 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	case discarded:
 		detail += "; a replica was denied a partial resynchronization"
 		if loaded {
-			old.Offset = until + 1
+			old.Offset = lastCommon + 1
 		}
 	default:
 		m.queueLog(levelWarn, "reboot", "the master %s restarted: %s", p.addr, detail)

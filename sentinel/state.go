@@ -26,7 +26,7 @@ func (m *stateMachine) updateState() {
 	// Conflicts between Sentinels take precedence over anything the master reports.
 	case m.conflict != "":
 		m.becomeDoubt(m.conflict)
-	case m.isBarred(m.addr, m.epoch):
+	case m.isBlockedOldMaster(m.addr, m.epoch):
 		m.becomeDoubt(fmt.Sprintf("%s was replaced as master in epoch %d and no Sentinel has seen it as a replica since; waiting for a majority of the Sentinels to report it as master",
 			m.addr, m.oldMasters[m.addr].epoch))
 
@@ -163,17 +163,17 @@ func (m *stateMachine) setState(s State, p probeResult, reason string) {
 // isStaleAfterStall reports whether the state machine's information predates a stall of this
 // process. It is current again once a majority of the Sentinels has replied or has had time to.
 func (m *stateMachine) isStaleAfterStall(t sentinelTally) bool {
-	if m.stalledUntil.IsZero() {
+	if m.stallEndedAt.IsZero() {
 		return false
 	}
 	refreshed := 0
 	for _, r := range t.reachable {
-		if r.startedAt.After(m.stalledUntil) {
+		if r.startedAt.After(m.stallEndedAt) {
 			refreshed++
 		}
 	}
-	if refreshed >= t.majority() || m.now.Sub(m.stalledUntil) >= m.opts.majorityTimeout() {
-		m.stalledUntil = time.Time{}
+	if refreshed >= t.majority() || m.now.Sub(m.stallEndedAt) >= m.opts.majorityTimeout() {
+		m.stallEndedAt = time.Time{}
 	}
-	return !m.stalledUntil.IsZero()
+	return !m.stallEndedAt.IsZero()
 }

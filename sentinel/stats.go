@@ -217,9 +217,9 @@ func (m *stateMachine) stats() *MasterStats {
 	if f := m.activeFence(); f != nil {
 		s.Candidate = f.candidate
 	}
-	for v, n := range m.counts.Probes {
-		if probeStatus(v) != statusUnprobed {
-			s.Probes[probeStatus(v).String()] = n
+	for status, n := range m.counts.Probes {
+		if probeStatus(status) != statusUnprobed {
+			s.Probes[probeStatus(status).String()] = n
 		}
 	}
 	m.view.stats.Store(s)
@@ -235,9 +235,9 @@ type Trouble struct {
 
 // downAfter returns how long it takes until every Sentinel has noticed a dead master.
 func (m *stateMachine) downAfter() (longest time.Duration) {
-	for addr, w := range m.sentinels {
+	for addr, s := range m.sentinels {
 		if !m.foreign[addr] {
-			longest = max(longest, w.report.downAfter)
+			longest = max(longest, s.report.downAfter)
 		}
 	}
 	return longest
@@ -246,21 +246,21 @@ func (m *stateMachine) downAfter() (longest time.Duration) {
 // troubles returns the current problems. Each is also logged where it is detected.
 func (m *stateMachine) troubles() (all []Trouble) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
-		w := m.sentinels[addr]
+		s := m.sentinels[addr]
 		if m.foreign[addr] && m.conflict == "" {
-			all = append(all, Trouble{"sentinel-stranger", addr, m.foreignMessage(w)})
-		} else if w.report.epoch > m.epoch && w.report.addr != m.addr && m.isRecent(w.report) && m.isEpochIgnored(w) {
-			all = append(all, Trouble{"sentinel-stranger", addr, m.ignoredEpochMessage(w)})
+			all = append(all, Trouble{"sentinel-stranger", addr, m.foreignMessage(s)})
+		} else if s.report.epoch > m.epoch && s.report.addr != m.addr && m.isRecent(s.report) && m.isEpochIgnored(s) {
+			all = append(all, Trouble{"sentinel-stranger", addr, m.ignoredEpochMessage(s)})
 		}
-		for _, clone := range m.clonesOf(w) {
-			if w.addr < clone.addr {
-				all = append(all, Trouble{"sentinel-twins", addr, cloneMessage(w, clone)})
+		for _, clone := range m.clonesOf(s) {
+			if s.addr < clone.addr {
+				all = append(all, Trouble{"sentinel-twins", addr, cloneMessage(s, clone)})
 			}
 		}
 	}
-	for _, old := range slices.Sorted(maps.Keys(m.oldMasters)) {
-		if d := m.oldMasters[old]; d.skipReason != "" && !d.seenAsReplica {
-			all = append(all, Trouble{"old-master-diverged", old, d.skipReason})
+	for _, addr := range slices.Sorted(maps.Keys(m.oldMasters)) {
+		if old := m.oldMasters[addr]; old.skipReason != "" && !old.seenAsReplica {
+			all = append(all, Trouble{"old-master-diverged", addr, old.skipReason})
 		}
 	}
 	if m.lineage.Broken != "" {
@@ -271,16 +271,16 @@ func (m *stateMachine) troubles() (all []Trouble) {
 
 // stats combines the watcher's poll state and subscription state.
 func (w *watcher) stats() SentinelStats {
-	a, h := w.pollState.Load(), w.subscription.Load()
+	poll, sub := w.pollState.Load(), w.subscription.Load()
 	s := SentinelStats{
-		Address: w.addr, ID: a.id, Configured: w.configured,
-		Connected: a.connected, Subscribed: w.receivesEvents(), Since: a.since,
-		LastHeard: a.repliedAt, Tilt: a.tilt, Error: a.err, EventError: h.err,
-		ErrorCount: a.failures + h.failures, Polls: a.polls, Events: h.events,
-		Masters: a.masters,
+		Address: w.addr, ID: poll.id, Configured: w.configured,
+		Connected: poll.connected, Subscribed: w.receivesEvents(), Since: poll.since,
+		LastHeard: poll.repliedAt, Tilt: poll.tilt, Error: poll.err, EventError: sub.err,
+		ErrorCount: poll.failures + sub.failures, Polls: poll.polls, Events: sub.events,
+		Masters: poll.masters,
 	}
-	if h.lastEventAt.After(s.LastHeard) {
-		s.LastHeard = h.lastEventAt
+	if sub.lastEventAt.After(s.LastHeard) {
+		s.LastHeard = sub.lastEventAt
 	}
 	s.fillDeprecated()
 	return s

@@ -62,15 +62,15 @@ func (w *watcher) recordUnsubscribed(err error) {
 // subscribe receives events on one connection until it fails.
 func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
 	conf := w.group.conf
-	peers := w.group.sentinels
-	peers.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	servers := w.group.sentinels
+	servers.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := w.group.sentinels.Dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
 		return wrapEventConn(c), nil
 	}
-	c, err := peers.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
+	c, err := servers.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
 	if err != nil {
 		return err
 	}

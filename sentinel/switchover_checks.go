@@ -32,13 +32,13 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 	if err != nil {
 		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
 	}
-	n := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
+	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
 	offset := info["master_repl_offset"]
-	if n.role != "master" {
+	if state.role != "master" {
 		offset = info["slave_repl_offset"]
 	}
-	n.offset, err = strconv.ParseInt(offset, 10, 64)
-	return n, err
+	state.offset, err = strconv.ParseInt(offset, 10, 64)
+	return state, err
 }
 
 // sendToSentinel sends one command to a Sentinel on a new connection.
@@ -185,7 +185,7 @@ func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
 		for _, r := range stats.Masters {
 			for _, replica := range r.Replicas {
 				if r.Name == s.Master && stats.Connected && replica.Role == "master" &&
-					slices.ContainsFunc(s.candidates, func(n replicationState) bool { return n.addr == replica.Address }) {
+					slices.ContainsFunc(s.candidates, func(c replicationState) bool { return c.addr == replica.Address }) {
 					return stats.Address, replica.Address
 				}
 			}

@@ -166,15 +166,15 @@ func (s *switchover) demote(ctx context.Context) {
 	for {
 		announced := s.agreedMaster()
 		if announced != "" {
-			out := s.p.demote(ctx, demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.oldView.RunID, ackedOffset: s.ackedOffset})
-			if out.skipReason != "" {
-				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, out.skipReason)
+			result := s.p.demote(ctx, demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.oldView.RunID, ackedOffset: s.ackedOffset})
+			if result.skipReason != "" {
+				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, result.skipReason)
 				return
 			}
-			if s.demotionSaved = out.demoted && out.saveErr == nil; out.err == nil {
+			if s.demotionSaved = result.demoted && result.saveErr == nil; result.err == nil {
 				s.progressf("%s is now a replica of %s", s.oldView.Master, announced)
-				if out.saveErr != nil {
-					s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, out.saveErr)
+				if result.saveErr != nil {
+					s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.saveErr)
 				}
 				return
 			}

@@ -75,11 +75,11 @@ type activeDemotion struct {
 	cancel context.CancelFunc // nil if there is none
 }
 
-func newTracker(name string, r options, probe func(context.Context, string) probeResult, demote func(context.Context, demotion) demotionResult, poll func(), log zerolog.Logger) *Tracker {
+func newTracker(name string, opts options, probe func(context.Context, string) probeResult, demote func(context.Context, demotion) demotionResult, poll func(), log zerolog.Logger) *Tracker {
 	t := &Tracker{
 		name: name, probe: probe, demote: demote, poll: poll,
 		log:           log.With().Str("master", name).Logger(),
-		machine:       newStateMachine(name, r, time.Now()),
+		machine:       newStateMachine(name, opts, time.Now()),
 		reports:       make(chan report),
 		events:        make(chan event),
 		barrier:       make(chan struct{}),
@@ -198,12 +198,12 @@ func (t *Tracker) run(ctx context.Context) {
 			if wanted {
 				t.machine.handleProbe(time.Now(), p)
 			}
-		case out := <-t.demotionResults:
+		case result := <-t.demotionResults:
 			t.demoting.cancel()
 			t.demoting = activeDemotion{}
-			t.machine.handleDemotion(time.Now(), out)
-		case o := <-t.manualFences:
-			t.machine.setManualFence(time.Now(), o)
+			t.machine.handleDemotion(time.Now(), result)
+		case f := <-t.manualFences:
+			t.machine.setManualFence(time.Now(), f)
 		case d := <-t.doubts:
 			t.log.Debug().Uint64("view", d.seq).Str("reason", d.reason).Msg("rechecking the master after a problem on a connection to it")
 			t.machine.handleDoubt(time.Now(), d.seq)
@@ -272,10 +272,10 @@ func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResul
 
 // runProbe is the goroutine of one probe. It returns when the node replies, the timeout expires or
 // ctx is done.
-func (t *Tracker) runProbe(ctx context.Context, addr string, e restartBaseline) {
+func (t *Tracker) runProbe(ctx context.Context, addr string, baseline restartBaseline) {
 	p := t.probe(ctx, addr)
-	if p.status == statusMaster && p.runID != e.runID && p.runID != "" && e.runID != "" {
-		p.restart = t.prober.queryAfterRestart(ctx, addr, e.replicas)
+	if p.status == statusMaster && p.runID != baseline.runID && p.runID != "" && baseline.runID != "" {
+		p.restart = t.prober.queryAfterRestart(ctx, addr, baseline.replicas)
 	}
 	if ctx.Err() != nil {
 		p = probeResult{} // discard the result of a cancelled probe
@@ -283,11 +283,11 @@ func (t *Tracker) runProbe(ctx context.Context, addr string, e restartBaseline) 
 	t.probeResults <- p
 }
 
-func (q *activeProbe) reset() {
-	if q.cancel != nil {
-		q.cancel()
+func (p *activeProbe) reset() {
+	if p.cancel != nil {
+		p.cancel()
 	}
-	*q = activeProbe{}
+	*p = activeProbe{}
 }
 
 // cancelAndWait cancels the probe and the demotion in progress, and waits for both.
@@ -365,15 +365,15 @@ func failoverLogFields(f Failover) *zerolog.Event {
 
 // flushLogs logs the messages that the state machine has queued.
 func (t *Tracker) flushLogs() {
-	for _, n := range t.machine.logQueue {
+	for _, entry := range t.machine.logQueue {
 		e := t.log.Info()
-		if n.warn {
+		if entry.warn {
 			e = t.log.Warn()
 		}
-		if n.durationKey != "" {
-			e = e.Int64(n.durationKey, n.duration.Milliseconds())
+		if entry.durationKey != "" {
+			e = e.Int64(entry.durationKey, entry.duration.Milliseconds())
 		}
-		t.logLimit.Event(t.machine.now, n.kind, n.String(), e).Msg(n.text)
+		t.logLimit.Event(t.machine.now, entry.kind, entry.String(), e).Msg(entry.text)
 	}
 	t.machine.logQueue = nil
 }

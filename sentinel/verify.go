@@ -41,12 +41,12 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 	default: // a request is already queued, and its probe covers both
 	}
 	for {
-		a := t.lastReply.Load()
-		if a.startedAt.After(since) && t.View() == v {
+		reply := t.lastReply.Load()
+		if reply.startedAt.After(since) && t.View() == v {
 			return nil
 		}
 		select {
-		case <-a.superseded:
+		case <-reply.superseded:
 		case <-ctx.Done():
 			return fmt.Errorf("verify that the master has not restarted (failover.lineage: require): %w", ctx.Err())
 		}

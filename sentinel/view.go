@@ -74,8 +74,8 @@ func (v *View) Serving() bool { return v.State == Serving }
 // MayHaveReplaced reports whether, at time now, a node other than the master of the older View w may have
 // been promoted. From then on, that master's reply to a write is not an acknowledgement, because
 // the next master may never see the write.
-func (v *View) MayHaveReplaced(w *View, now time.Time) bool {
-	return v.Master != w.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
+func (v *View) MayHaveReplaced(older *View, now time.Time) bool {
+	return v.Master != older.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
 }
 
 // Superseded returns a channel that is closed when a newer View is published. To see every change,
@@ -83,7 +83,7 @@ func (v *View) MayHaveReplaced(w *View, now time.Time) bool {
 func (v *View) Superseded() <-chan struct{} { return v.superseded }
 
 // sameAs reports whether v and w agree in all fields whose change requires a new View.
-func (v *View) sameAs(w *View) bool {
-	return v.State == w.State && v.Epoch == w.Epoch && v.Master == w.Master && v.Proven == w.Proven && v.RunID == w.RunID &&
-		v.Overtaken.Equal(w.Overtaken)
+func (v *View) sameAs(other *View) bool {
+	return v.State == other.State && v.Epoch == other.Epoch && v.Master == other.Master && v.Proven == other.Proven && v.RunID == other.RunID &&
+		v.Overtaken.Equal(other.Overtaken)
 }

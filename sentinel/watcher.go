@@ -113,8 +113,8 @@ func (w *watcher) redial() {
 func (w *watcher) isResponsive() bool { return w.pollState.Load().connected && !w.overdue.Load() }
 
 func (w *watcher) lastPollFailed() bool {
-	a := w.pollState.Load()
-	return !a.connected && a.failures > 0
+	poll := w.pollState.Load()
+	return !poll.connected && poll.failures > 0
 }
 
 // pollNow requests a poll that starts after this call. It does not block.
@@ -232,30 +232,30 @@ func masterCommands(name string) [][]string {
 
 // parse decodes the replies. It returns an error if a required command was refused or a reply is
 // malformed.
-func (q *masterReplies) parse(replies []node.Reply) error {
+func (m *masterReplies) parse(replies []node.Reply) error {
 	var errs [commandsPerMaster]error
-	q.addrBefore, errs[0] = replies[0].Strings()
-	q.master, errs[1] = replies[1].Fields()
-	q.addrAfter, errs[2] = replies[2].Strings()
-	q.replicas, errs[3] = replies[3].Table()
-	q.sentinels, errs[4] = replies[4].Table()
+	m.addrBefore, errs[0] = replies[0].Strings()
+	m.master, errs[1] = replies[1].Fields()
+	m.addrAfter, errs[2] = replies[2].Strings()
+	m.replicas, errs[3] = replies[3].Table()
+	m.sentinels, errs[4] = replies[4].Table()
 	// For an unknown master, the address is null and the other replies are errors.
-	q.unknownMaster = errs[0] == nil && len(q.addrBefore) == 0 || errs[1] != nil && strings.Contains(errs[1].Error(), "No such master")
+	m.unknownMaster = errs[0] == nil && len(m.addrBefore) == 0 || errs[1] != nil && strings.Contains(errs[1].Error(), "No such master")
 	for i, err := range errs {
-		if err != nil && (!node.Refused(err) || !q.unknownMaster && i < 3) {
+		if err != nil && (!node.Refused(err) || !m.unknownMaster && i < 3) {
 			return err
 		}
 	}
-	q.aclErr = cmp.Or(aclError(errs[3]), aclError(errs[4]))
+	m.aclErr = cmp.Or(aclError(errs[3]), aclError(errs[4]))
 	return nil
 }
 
 // pollOnce polls the Sentinel in one round trip.
 func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollResult, error) {
-	a := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
+	result := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
 	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueDivisor, func() {
 		w.overdue.Store(true)
-		w.reportMissedPoll(ctx, a.startedAt)
+		w.reportMissedPoll(ctx, result.startedAt)
 	})
 	defer w.overdue.Store(false)
 	defer overdue.Stop()
@@ -267,32 +267,32 @@ func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollR
 	if err != nil {
 		return nil, err
 	}
-	err = replies[0].Info(a.info)
-	if a.aclErr = aclError(err); err != nil && !node.Refused(err) {
+	err = replies[0].Info(result.info)
+	if result.aclErr = aclError(err); err != nil && !node.Refused(err) {
 		return nil, err
 	}
 	for i, name := range w.group.names {
-		q := &masterReplies{name: name}
-		if err := q.parse(replies[1+i*commandsPerMaster:]); err != nil {
+		m := &masterReplies{name: name}
+		if err := m.parse(replies[1+i*commandsPerMaster:]); err != nil {
 			return nil, err
 		}
-		a.masters = append(a.masters, q)
+		result.masters = append(result.masters, m)
 	}
-	return a, nil
+	return result, nil
 }
 
 // dispatchPoll passes the result of a poll to the trackers and the registry. It returns false if a
 // master changed during the poll, so that another poll is needed.
-func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *loglimit.Limit) bool {
+func (w *watcher) dispatchPoll(ctx context.Context, result *pollResult, logLimit *loglimit.Limit) bool {
 	last := w.pollState.Load()
 	next := &pollState{
-		id: a.id, runID: a.info["run_id"], remote: a.remote, connected: true, since: last.since, repliedAt: time.Now(),
-		tilt: a.info["sentinel_tilt"] == "1", polls: last.polls + 1, failures: last.failures,
+		id: result.id, runID: result.info["run_id"], remote: result.remote, connected: true, since: last.since, repliedAt: time.Now(),
+		tilt: result.info["sentinel_tilt"] == "1", polls: last.polls + 1, failures: last.failures,
 	}
 	consistent := true
 	var peers []member
-	for _, q := range a.masters {
-		r, err := w.buildReport(ctx, a, q)
+	for _, m := range result.masters {
+		r, err := w.buildReport(ctx, result, m)
 		r.receivedAt, r.tilt = next.repliedAt, next.tilt
 		if errors.Is(err, errMasterChanged) {
 			consistent = false
@@ -300,18 +300,18 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 		}
 		if err != nil {
 			next.err = err.Error()
-			logLimit.Event(time.Now(), q.name, next.err, w.log.Warn()).Str("master", q.name).Str("error", next.err).
+			logLimit.Event(time.Now(), m.name, next.err, w.log.Warn()).Str("master", m.name).Str("error", next.err).
 				Msg("cannot get a full report on the master from the Sentinel")
 		} else {
-			logLimit.Reset(q.name)
+			logLimit.Reset(m.name)
 		}
 		peers = append(peers, r.peers...)
-		next.masters = append(next.masters, publicReport(q.name, r))
-		w.group.trackers[q.name].sendReport(ctx, r)
+		next.masters = append(next.masters, publicReport(m.name, r))
+		w.group.trackers[m.name].sendReport(ctx, r)
 	}
 	if logLimit.Reset("lost"); !last.connected {
 		next.since = next.repliedAt
-		w.log.Info().Str("id", a.id).Msg("Sentinel connected")
+		w.log.Info().Str("id", result.id).Msg("Sentinel connected")
 	}
 	switch {
 	case next.tilt && !last.tilt:
@@ -320,7 +320,7 @@ func (w *watcher) dispatchPoll(ctx context.Context, a *pollResult, logLimit *log
 		w.log.Warn().Bool("tilt", false).Msg("Sentinel left TILT mode")
 	}
 	w.pollState.Store(next)
-	w.group.sendPeerUpdate(ctx, peerUpdate{via: w.addr, id: a.id, peers: peers})
+	w.group.sendPeerUpdate(ctx, peerUpdate{via: w.addr, id: result.id, peers: peers})
 	return consistent
 }
 
@@ -336,39 +336,39 @@ func aclError(err error) error {
 var errMasterChanged = errors.New("the master changed between two replies")
 
 // buildReport combines the replies about one master into a report.
-func (w *watcher) buildReport(ctx context.Context, a *pollResult, q *masterReplies) (report, error) {
+func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *masterReplies) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(w.group.conf.Timeout))
 	defer cancel()
-	r := report{via: w.addr, id: a.id, runID: a.info["run_id"], startedAt: a.startedAt}
-	if q.unknownMaster {
+	r := report{via: w.addr, id: result.id, runID: result.info["run_id"], startedAt: result.startedAt}
+	if m.unknownMaster {
 		r.unknownMaster = true
-		return r, unknownMasterError(q.name, a.info)
+		return r, unknownMasterError(m.name, result.info)
 	}
-	addr := q.addrBefore
-	if len(addr) != 2 || !slices.Equal(addr, q.addrAfter) {
+	addr := m.addrBefore
+	if len(addr) != 2 || !slices.Equal(addr, m.addrAfter) {
 		return r, errMasterChanged
 	}
-	r.parseMaster(q.master)
+	r.parseMaster(m.master)
 	r.announced = net.JoinHostPort(addr[0], addr[1])
-	var unresolved error
-	if r.addr, unresolved = w.group.resolver.resolveMaster(ctx, addr[0], addr[1]); unresolved != nil {
-		r.resolveError, r.isOwnListener = unresolved.Error(), errors.Is(unresolved, errOwnListener)
+	var resolveErr error
+	if r.addr, resolveErr = w.group.resolver.resolveMaster(ctx, addr[0], addr[1]); resolveErr != nil {
+		r.resolveError, r.isOwnListener = resolveErr.Error(), errors.Is(resolveErr, errOwnListener)
 	}
 	lookupCtx, cancel := context.WithTimeout(ctx, dnsRefreshWait) // shared by all names; late results appear in the next report
 	defer cancel()
 	resolve := func(host, port string) string {
 		to, err := w.group.resolver.resolveOther(lookupCtx, host, port)
-		unresolved = cmp.Or(unresolved, err)
+		resolveErr = cmp.Or(resolveErr, err)
 		return to
 	}
-	r.parseReplicas(q.replicas, resolve)
-	for _, s := range r.replicas {
-		if s.isDown() || hasFlag(s.Flags, "disconnected") {
-			w.group.resolver.refresh(s.Address)
+	r.parseReplicas(m.replicas, resolve)
+	for _, replica := range r.replicas {
+		if replica.isDown() || hasFlag(replica.Flags, "disconnected") {
+			w.group.resolver.refresh(replica.Address)
 		}
 	}
-	r.parsePeers(q.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, resolve(host, port)) })
-	return r, cmp.Or(unresolved, a.aclErr, q.aclErr)
+	r.parsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, resolve(host, port)) })
+	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr)
 }
 
 // reportMissedPoll tells the trackers that the poll begun at startedAt is overdue or has failed.
