@@ -13,9 +13,10 @@ import (
 )
 
 // After the process has been starved of CPU, its View may be out of date. An event loop that writes
-// to the master can be scheduled before the goroutines that read the Sentinel events received in
-// the meantime, and a write is unsafe from 0.1 s after a leader's election. This file lets a writer
-// check for unprocessed Sentinel data and wait until it is processed.
+// to the master (a writer) can be scheduled before the goroutines that read the Sentinel events
+// received in the meantime. A replica can be promoted 0.1 s after a failover leader is elected, and
+// later writes to the old master are lost. This file lets a writer check for unprocessed Sentinel
+// data and wait until it is processed.
 
 // eventConn is a subscribed connection to a Sentinel that can report whether it has data that its
 // reader has not processed yet.

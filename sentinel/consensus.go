@@ -192,7 +192,7 @@ func (m *stateMachine) isEpochIgnored(s *sentinelState) bool {
 	return !s.aheadSince.IsZero() && (!m.isListedByPeer(s) || m.now.Sub(s.aheadSince) >= propagationTimeout && !m.isPromotedReplica(s.report.addr))
 }
 
-// ignoredEpochMessage explains to an operator why the epoch of w is ignored.
+// ignoredEpochMessage explains to an operator why the epoch of s is ignored.
 func (m *stateMachine) ignoredEpochMessage(s *sentinelState) string {
 	if !m.isListedByPeer(s) {
 		return fmt.Sprintf("%s reports master %s in epoch %d, but is ignored until another Sentinel knows it. "+
@@ -335,7 +335,7 @@ func (m *stateMachine) adoptMajorityConfig(t sentinelTally) bool {
 	return false
 }
 
-// recordRejectedReport counts and logs a report whose configuration is not accepted.
+// recordRejectedReport counts and logs r if its configuration is not the accepted one.
 func (m *stateMachine) recordRejectedReport(r report) {
 	if r.addr == "" {
 		m.counts.RejectedReports["unresolved address"]++

@@ -1,11 +1,15 @@
 // Package sentinel determines which node is master, by polling the Sentinels and verifying the
 // role of the node that they report.
 //
-// It maintains these invariants:
+// A master is "served" while its View is Serving, so that commands are forwarded to it. A
+// "configuration" is a master address with its epoch, as a Sentinel reports it. A "probe" queries
+// a node's role on a new connection, and the "data path" is the code that forwards commands.
 //
-//   - A View is Serving only if the newest Sentinel configuration names its master, and that
-//     node has reported role:master just before the View began and about every second since.
-//     (If the node requires a login and holdfast has none, Proven is false, and each connection
+// The package maintains these invariants:
+//
+//   - A View is Serving only if the accepted configuration names its master, and that node
+//     reported role:master just before the View began. The node is then probed about every second.
+//     (If it requires a login and holdfast has no valid one, Proven is false, and each connection
 //     verifies the role with its client's login.)
 //   - Newer epochs win. An older one is accepted only if a majority of the known Sentinels,
 //     including dead ones, reports it.

@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// event is one message published by a Sentinel. Events only speed things up: the accepted
-// configuration changes only through polled reports.
+// event is one message published by a Sentinel. An event can raise a fence or trigger a poll, but
+// it never changes the accepted configuration on its own. That takes a polled report or, with
+// release: promoted, a probe of the promoted replica.
 type event struct {
 	via        string // address of the watcher that received it
 	id         string // id of the Sentinel that sent it

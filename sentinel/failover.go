@@ -19,7 +19,7 @@ type Failover struct {
 	Promoted time.Time // the promotion was first seen
 	Switched time.Time // To was accepted as master
 	Served   time.Time // To was served, which ends the failover
-	Lost     int64     // lower bound of the bytes written by From that To lacks
+	Lost     int64     // lower bound of the bytes written on From that are missing on To
 }
 
 // Moved reports whether the failover ended with a different master.

@@ -140,7 +140,8 @@ func (g *Group) requestReview() {
 	}
 }
 
-// sendPeerUpdate passes s to Run's goroutine. It blocks until s is received or ctx is done.
+// sendPeerUpdate passes update to Run's goroutine. It blocks until update is received or ctx is
+// done.
 func (g *Group) sendPeerUpdate(ctx context.Context, update peerUpdate) {
 	select {
 	case g.peerUpdates <- update:
@@ -186,7 +187,8 @@ func (g *Group) Run(ctx context.Context) {
 	}
 }
 
-// Stats returns a snapshot. It is safe for concurrent use.
+// Stats returns a snapshot, which the caller must treat as read-only. It is safe for concurrent
+// use.
 func (g *Group) Stats() Stats {
 	var s Stats
 	for _, w := range distinctWatchers(*g.watchers.Load()) {

@@ -135,7 +135,7 @@ func (g *Group) InheritLineages(all map[string]Lineage) {
 }
 
 // inheritLineage restores the Lineage of a predecessor. A reload with lineage: warn accepts a
-// refused master, which then stays accepted after a reload back to require.
+// refused master, and it stays accepted after a reload back to lineage: require.
 func (m *stateMachine) inheritLineage(l Lineage) {
 	if m.opts.lineage != config.LineageRequire {
 		l.Refused, l.Accepted = false, l.Last

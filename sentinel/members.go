@@ -34,7 +34,7 @@ type peerGroup struct {
 }
 
 // compare orders peer groups by how likely they are to be the one that holdfast should use. The
-// result is negative if c is more likely than o, and 0 for a tie.
+// result is negative if g is more likely than other, and 0 for a tie.
 func (g *peerGroup) compare(other *peerGroup) int {
 	order := cmp.Or(trueFirst(g.known > 1, other.known > 1), trueFirst(g.hasPastMember, other.hasPastMember), other.configured-g.configured)
 	if order == 0 && g.hasPastMember {
@@ -152,7 +152,7 @@ func (m *stateMachine) peerGroups() []*peerGroup {
 	return all
 }
 
-// listsPeer reports whether w lists other as a peer, or is the same Sentinel at another address.
+// listsPeer reports whether s lists other as a peer, or is the same Sentinel at another address.
 func (s *sentinelState) listsPeer(other *sentinelState) bool {
 	return s.id == other.id || slices.ContainsFunc(s.report.peers, func(p member) bool {
 		return p.id == other.id || other.id == other.addr && p.addr == other.addr // old versions have no id
@@ -205,7 +205,7 @@ func (m *stateMachine) isPresumedDuplicate(s *sentinelState) bool {
 	return unassigned > 0 && !listed[s.addr]
 }
 
-// countListings returns how many other reachable Sentinels of the group list w, and how many list
+// countListings returns how many other reachable Sentinels of the group list s, and how many list
 // any peer.
 func (m *stateMachine) countListings(s *sentinelState) (listings, total int) {
 	for addr, other := range m.sentinels {
@@ -223,15 +223,15 @@ func (m *stateMachine) countListings(s *sentinelState) (listings, total int) {
 // Otherwise a single Sentinel could list so many peers that a majority is never reached.
 func isListedByEnough(listings, total int) bool { return listings > 0 && 2*listings >= total }
 
-// isListedByPeer reports whether another Sentinel of the group lists w, or no other reachable one
-// lists any peer. That w lists the others proves nothing, because a copied sentinel.conf does the
-// same.
+// isListedByPeer reports whether another Sentinel of the group lists s, or no other reachable one
+// lists any peer. It is not enough that s lists the others, because any Sentinel started from a
+// copy of their sentinel.conf does.
 func (m *stateMachine) isListedByPeer(s *sentinelState) bool {
 	listings, total := m.countListings(s)
 	return listings > 0 || total == 0
 }
 
-// clonesOf returns the Sentinels that have the same id as w but are different processes, for
+// clonesOf returns the Sentinels that have the same id as s but are different processes, for
 // example because an image was cloned. Other Sentinels mistake them for one Sentinel whose address
 // keeps changing.
 func (m *stateMachine) clonesOf(s *sentinelState) (others []*sentinelState) {

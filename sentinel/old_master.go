@@ -39,10 +39,10 @@ func (m *stateMachine) retireMaster(epoch uint64) {
 	m.oldMasters[m.addr] = old
 }
 
-// isBlockedOldMaster reports whether addr is an old master that may not be served again yet. For about ten
-// seconds after a failover it still reports role:master, and a Sentinel could even select it in
-// that state. It may return once it has been seen as a replica and is reported in a newer epoch, or
-// once a majority reports it.
+// isBlockedOldMaster reports whether addr is an old master that may not be served again yet. For
+// about ten seconds after a failover it still reports role:master, and a Sentinel could even select
+// it in that state. It may return once it has been seen as a replica and is reported in a newer
+// epoch, or once a majority reports it.
 func (m *stateMachine) isBlockedOldMaster(addr string, epoch uint64) bool {
 	old, ok := m.oldMasters[addr]
 	if !ok || old.seenAsReplica && epoch > old.epoch {

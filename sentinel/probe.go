@@ -72,7 +72,7 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 	return result
 }
 
-// queryRole connects to the node and fills in out.
+// queryRole connects to the node and fills in result.
 func (p prober) queryRole(ctx context.Context, result *probeResult) error {
 	return p.withConn(ctx, result.addr, func(c *node.Conn) error {
 		replies, err := c.Pipeline( // requesting several sections in one command needs Redis 7

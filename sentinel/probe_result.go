@@ -14,7 +14,7 @@ const (
 	statusMaster                   // reports role:master
 	statusReplica                  // reports another role
 	statusLoading                  // reports role:master but is still loading its data set
-	statusAuthRequired             // alive, but requires a login that holdfast does not have
+	statusAuthRequired             // alive, but requires a login, and holdfast has none or its login is refused
 	statusRoleUnknown              // accepts connections but reports no role: command refused, too many clients, or TLS failure
 	statusTimeout                  // does not reply in time, or is unreachable
 	statusConnFailed               // refuses or closes the connection
@@ -36,7 +36,7 @@ type probeResult struct {
 	masterAddr   string // for a replica, the host:port of its master
 	data         dataset
 
-	// The following fields come from the INFO of a master, if available.
+	// The following fields come from INFO, if the node allows it.
 	runID       string
 	offset      int64 // master_repl_offset
 	history     replHistory
@@ -63,9 +63,9 @@ func (p probeResult) repliedAt() time.Time {
 const (
 	probeInterval          = time.Second            // while serving
 	probeRetryInterval     = 100 * time.Millisecond // while waiting to start serving, or while too few Sentinels are responsive
-	promotionProbeInterval = 5 * time.Millisecond   // while the selected replica may be promoted at any moment
+	promotionProbeInterval = 5 * time.Millisecond   // while the selected replica may be promoted at any moment, or View.Verify is waiting
 	noQuorumProbeInterval  = 250 * time.Millisecond // while too few Sentinels are reachable, to notice quickly if the replicas are lost too
-	minProbeInterval       = 50 * time.Millisecond  // after evidence from the data path
+	minProbeInterval       = 50 * time.Millisecond  // after evidence against the master, from the data path or a Sentinel event
 
 	// maxProbeAge is how old a probe result may be for serving to start. The result may predate the
 	// accepted configuration: it is no older than those used while serving.

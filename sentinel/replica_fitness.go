@@ -13,7 +13,8 @@ import (
 // A replica serves reads even if it has no data, or the data of another master. It is fit for reads
 // only if its INFO shows a replication id that the master has had.
 
-// streamHistory holds the replication ids of a master and of the masters before it, oldest first.
+// streamHistory contains the replication ids of a master and of the masters before it, oldest
+// first. A stream is the replication stream that one id identifies.
 type streamHistory struct{ ids atomic.Pointer[[]uint64] }
 
 // maxStreams is the number of ids to remember. Each failover or restart adds one.
@@ -75,9 +76,9 @@ type dataset struct {
 	neverReplicated bool // nothing indicates that it has ever replicated
 }
 
-// NoOffset is the slave_repl_offset of an unlinked replica that has no position in a replication
-// stream: it started without an RDB file, or a full resynchronization has flushed its data. After a
-// flush it still reports its previous master_replid.
+// NoOffset is the slave_repl_offset of a replica whose link is down and that has no position in a
+// replication stream: it started without an RDB file, or a full resynchronization has flushed its
+// data. After a flush it still reports its previous master_replid.
 const NoOffset = 1
 
 func parseDataset(info map[string]string) dataset {
@@ -102,10 +103,11 @@ func (t *Tracker) checkDataset(d dataset) error {
 }
 
 // CheckReplica returns an error if a new connection to a replica must not be used for reads. info
-// holds the fields of INFO replication and INFO persistence from that connection.
+// contains the fields of INFO replication and INFO persistence from that connection.
 //
 // If info is nil, the replica is probed on a separate connection. That is equally reliable: if the
-// first connection reached an earlier process at that address, the process can no longer reply.
+// new connection reached an earlier process at that address, that process has exited and cannot
+// serve stale data.
 func (t *Tracker) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
 	if info != nil {
 		return t.checkDataset(parseDataset(info))

@@ -110,8 +110,8 @@ func (s *ReplicaSelector) CatchUp() {}
 // Alert returns an Alert that is never on, because another replica takes over immediately.
 func (s *ReplicaSelector) Alert() *Alert { return s.noAlert }
 
-// VerifiedSince reports whether v is current and a probe that started after the given time has verified
-// its replica.
+// VerifiedSince reports whether v is current and a probe that started after the given time has
+// verified its replica.
 func (s *ReplicaSelector) VerifiedSince(v *View, after time.Time) bool {
 	last := s.verified.Load()
 	return s.View() == v && last.seq == v.Seq && last.startedAt.After(after)
@@ -213,8 +213,8 @@ func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 }
 
 // isProbeDue reports whether the current replica should be probed again. A full resynchronization
-// replaces its data without closing its connections, and starts with a lost link, so an unlinked
-// replica is probed more often.
+// replaces its data without closing its connections. It starts with a lost link, so a replica whose
+// link is down is probed more often.
 func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
 	if s.linkDown || !r.LinkUp {
 		return now.Sub(s.probedAt) >= selectInterval
@@ -241,9 +241,10 @@ func keepsView(v *View, p probeResult, fit bool, master *View) bool {
 	return true // it may be busy with a slow command; the Sentinels decide whether it is down
 }
 
-// bestReplica returns the replica that should serve, or nil if none can. The current replica keeps
-// its place unless it is down or excluded. It also loses to a linked replica if its own link has
-// been down for long or it is waiting for a full resynchronization.
+// bestReplica returns the replica that should serve, or nil if none can. The current replica stays
+// selected unless it is down, excluded or has just failed a probe. If its link is down, it loses to
+// a replica whose link is up once relinkTimeout has passed, or immediately if doubted is set or it
+// is waiting for a full resynchronization.
 func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool, now time.Time) (best *Replica) {
 	current := cmp.Or(s.View().Master, s.inherited)
 	inGracePeriod := !doubted && (!masterServed || now.Sub(s.linkedAt) < relinkTimeout)
@@ -275,8 +276,8 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 }
 
 // publish publishes v if it differs from the current View. A change of the replica's master counts
-// as a difference: Sentinel then closes all connections to the replica, and those closes are not
-// aimed at any particular client.
+// as a difference: Sentinel then closes all connections to the replica, and the new View keeps that
+// from being mistaken for a CLIENT KILL of one client.
 func (s *ReplicaSelector) publish(v View, replicas []Replica) {
 	old := s.View()
 	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.replicaOf == v.replicaOf &&

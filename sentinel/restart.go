@@ -35,7 +35,7 @@ type restartInfo struct {
 	partialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
 }
 
-// replicaData is what a replica reports about its data. If it did not reply, only name is
+// replicaData is what a replica reports about its data. If it did not reply, only announced is
 // meaningful.
 type replicaData struct {
 	name      string // host:port as it announces itself

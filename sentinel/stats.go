@@ -10,7 +10,8 @@ import (
 	"holdfast/durations"
 )
 
-// Stats is a snapshot of everything that a Group knows. The caller may modify it.
+// Stats is a snapshot of everything that a Group knows. It is read-only: the maps, slices and Views
+// in its elements are shared with the Group and with other callers.
 type Stats struct {
 	Sentinels []SentinelStats // sorted by address
 	Masters   []MasterStats   // sorted by name
@@ -156,7 +157,7 @@ type MasterStats struct {
 	Disbelieved   map[string]uint64 // rejected reports, by reason
 }
 
-// counters holds the counters that MasterStats exposes.
+// counters contains the counters that MasterStats exposes.
 type counters struct {
 	Views, Moves, Interruptions, Doubts uint64
 	Demotions, FailedDemotions          uint64

@@ -19,18 +19,18 @@ const (
 	drainTimeout       = 2 * time.Second // for the replies in flight
 	replicaSyncTimeout = 2 * time.Second // for the replicas to reach the master's offset
 	queryTimeout       = time.Second     // for one request to a node or a Sentinel
-	restoreTimeout     = 5 * time.Second // for restoring a setting on a node
+	restoreTimeout     = 5 * time.Second // for restoring a setting on a node, or demoting the old master
 	retryInterval      = 100 * time.Millisecond
 	maxSwitchoverLag   = 64 << 20 // bytes by which a replica may trail the master before the fence
 )
 
 // Switchover describes a planned failover. Drain and Say are called on the goroutine that runs it.
 type Switchover struct {
-	Master       string // master name
-	To           string // address or announced name of the node to promote; "" lets Sentinel choose
-	DryRun       bool   // run only the checks
-	FenceWriters bool   // also stop writers that bypass this holdfast
-	Timeout      time.Duration
+	Master       string        // master name
+	To           string        // address or announced name of the node to promote; "" lets Sentinel choose
+	DryRun       bool          // run only the checks
+	FenceWriters bool          // also stop writers that bypass this holdfast
+	Timeout      time.Duration // for all steps except restoring settings
 	// Drain waits until no command is in flight to the fenced master. If ctx is done first, it
 	// returns an error that says what remains.
 	Drain func(ctx context.Context) error

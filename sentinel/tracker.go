@@ -128,8 +128,8 @@ func (t *Tracker) Doubt(v *View, reason string) {
 	}
 }
 
-// VerifiedSince reports whether v is current and a probe that started after the given time has verified
-// that its master is the same process and still has the role.
+// VerifiedSince reports whether v is current and a probe that started after the given time has
+// verified that its master is the same process and still has the role.
 func (t *Tracker) VerifiedSince(v *View, after time.Time) bool {
 	s := t.snapshot.Load()
 	return t.View() == v && s.View.Seq == v.Seq && s.Affirmed.After(after)

@@ -12,9 +12,9 @@ type State uint8
 const (
 	Unknown   State = iota // no configuration has been accepted yet
 	Verifying              // the Sentinels report a master whose role is not verified yet
-	Serving                // the newest configuration names the master, and its role is verified
-	Fenced                 // a failover is about to promote another node, or this may be the minority side of a partition
-	Doubt                  // the master is down or reports another role, or the evidence conflicts
+	Serving                // commands are forwarded to the accepted master; see View.Proven
+	Fenced                 // a failover or switchover is in progress, or this may be the minority side of a partition
+	Doubt                  // the master is down, reports another role or fails the lineage check, or the evidence is conflicting or stale
 )
 
 var stateNames = [...]string{"unknown", "verifying", "serving", "fenced", "doubt"}
@@ -64,16 +64,16 @@ type View struct {
 // They are updated every second. The call costs an atomic load.
 func (v *View) Replicas() []Replica { return v.stats.Load().Replicas }
 
-// AttachedReplicas returns the number of replicas that Master reports, including those that the Sentinels
-// do not list (replica-announced no). It is updated together with Replicas.
+// AttachedReplicas returns the number of replicas that Master reports, including those that the
+// Sentinels do not list (replica-announced no). It is updated together with Replicas.
 func (v *View) AttachedReplicas() int { return v.stats.Load().AttachedReplicas }
 
 // Serving reports whether commands may be sent to Master.
 func (v *View) Serving() bool { return v.State == Serving }
 
-// MayHaveReplaced reports whether, at time now, a node other than the master of the older View w may have
-// been promoted. From then on, that master's reply to a write is not an acknowledgement, because
-// the next master may never see the write.
+// MayHaveReplaced reports whether, at time now, a node other than the master of the View older may
+// have been promoted. From then on, that master's reply to a write is not an acknowledgement,
+// because the next master may never see the write.
 func (v *View) MayHaveReplaced(older *View, now time.Time) bool {
 	return v.Master != older.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
 }
@@ -82,7 +82,7 @@ func (v *View) MayHaveReplaced(older *View, now time.Time) bool {
 // load the View first and then wait on its channel.
 func (v *View) Superseded() <-chan struct{} { return v.superseded }
 
-// sameAs reports whether v and w agree in all fields whose change requires a new View.
+// sameAs reports whether v and other agree in all fields whose change requires a new View.
 func (v *View) sameAs(other *View) bool {
 	return v.State == other.State && v.Epoch == other.Epoch && v.Master == other.Master && v.Proven == other.Proven && v.RunID == other.RunID &&
 		v.Overtaken.Equal(other.Overtaken)

@@ -193,7 +193,7 @@ func (w *watcher) queryID(c *node.Conn) (id string, idErr, err error) {
 	return id, nil, err
 }
 
-// pollResult holds the replies to one poll.
+// pollResult contains the replies to one poll.
 type pollResult struct {
 	startedAt time.Time
 	id        string
@@ -203,7 +203,7 @@ type pollResult struct {
 	masters   []*masterReplies
 }
 
-// masterReplies holds the replies about one master.
+// masterReplies contains the replies about one master.
 type masterReplies struct {
 	name          string
 	unknownMaster bool     // the Sentinel does not monitor this master
