@@ -80,11 +80,11 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 		st.Listeners = append(st.Listeners, l)
 	}
 	for _, m := range stats.Masters {
-		t := proxy.MasterStats{Name: m.View.Name, MaxWait: cfg.Hold.Wait(m.DownAfter).Seconds()}
-		if m.View.Serving() && !m.View.Proven && cfg.LogsInForClients(t.Name) {
-			t.Barred, t.Trouble = true, m.LastProbe
+		traffic := proxy.MasterStats{Name: m.View.Name, MaxWait: cfg.Hold.Wait(m.DownAfter).Seconds()}
+		if m.View.Serving() && !m.View.Proven && cfg.LogsInForClients(traffic.Name) {
+			traffic.Barred, traffic.Trouble = true, m.LastProbe
 		}
-		st.Masters = append(st.Masters, t)
+		st.Masters = append(st.Masters, traffic)
 	}
 	return st
 }

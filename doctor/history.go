@@ -73,15 +73,15 @@ func (h *History) SetSince(now time.Time, troubles []Trouble) []Trouble {
 		h.troubles = make(map[troubleKey]*troubleState)
 	}
 	for i, t := range troubles {
-		e := h.troubles[troubleKey{t.ID, t.Master, t.About}]
-		if e == nil || now.Sub(e.lastSeenAt) > resolveDelay && e.loggedAt.IsZero() {
-			e = &troubleState{since: now}
-			h.troubles[troubleKey{t.ID, t.Master, t.About}] = e
+		state := h.troubles[troubleKey{t.ID, t.Master, t.About}]
+		if state == nil || now.Sub(state.lastSeenAt) > resolveDelay && state.loggedAt.IsZero() {
+			state = &troubleState{since: now}
+			h.troubles[troubleKey{t.ID, t.Master, t.About}] = state
 		}
-		if e.lastSeenAt = now; !t.Since.IsZero() {
-			e.since = t.Since
+		if state.lastSeenAt = now; !t.Since.IsZero() {
+			state.since = t.Since
 		}
-		troubles[i].Since = e.since
+		troubles[i].Since = state.since
 	}
 	return troubles
 }
@@ -91,11 +91,11 @@ func (h *History) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, t := range troubles {
-		e := h.troubles[troubleKey{t.ID, t.Master, t.About}]
-		if e == nil || now.Sub(e.since) < settleTime || !e.loggedAt.IsZero() && now.Sub(e.loggedAt) < relogInterval {
+		state := h.troubles[troubleKey{t.ID, t.Master, t.About}]
+		if state == nil || now.Sub(state.since) < settleTime || !state.loggedAt.IsZero() && now.Sub(state.loggedAt) < relogInterval {
 			continue
 		}
-		e.loggedAt, e.loggedText = now, t.Text
+		state.loggedAt, state.loggedText = now, t.Text
 		event := log.Warn()
 		switch t.Severity {
 		case Critical:
@@ -103,15 +103,15 @@ func (h *History) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 		case Info:
 			event = log.Info()
 		}
-		event.Str("trouble", string(t.ID)).Time("since", e.since).Msg(t.Text)
+		event.Str("trouble", string(t.ID)).Time("since", state.since).Msg(t.Text)
 	}
-	for k, e := range h.troubles {
-		if now.Sub(e.lastSeenAt) < resolveDelay {
+	for k, state := range h.troubles {
+		if now.Sub(state.lastSeenAt) < resolveDelay {
 			continue
 		}
 		delete(h.troubles, k)
-		if !e.loggedAt.IsZero() {
-			log.Info().Str("trouble", string(k.id)).Time("since", e.since).Msg("resolved: " + e.loggedText)
+		if !state.loggedAt.IsZero() {
+			log.Info().Str("trouble", string(k.id)).Time("since", state.since).Msg("resolved: " + state.loggedText)
 		}
 	}
 }

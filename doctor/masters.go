@@ -206,10 +206,10 @@ func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 // a failover. It also reports when a failover could promote a replica that has not acknowledged a
 // write.
 func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
-	name, unequal := m.View.Name, false
+	name, prioritiesDiffer := m.View.Name, false
 	linked, unlisted := countLinkedReplicas(m)
 	for _, r := range m.Replicas {
-		unequal = unequal || r.Priority != m.Replicas[0].Priority
+		prioritiesDiffer = prioritiesDiffer || r.Priority != m.Replicas[0].Priority
 	}
 	for _, listener := range s.Proxy.Listeners {
 		n, refuses := int(listener.Acknowledge), listener.AcknowledgeWithout == config.Refuse
@@ -227,7 +227,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 		case linked == required && refuses:
 			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
 				listener.Address, name, countOf(required, "replica"), linked-1)
-		case unequal && 0 < n && n < len(m.Replicas):
+		case prioritiesDiffer && 0 < n && n < len(m.Replicas):
 			l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and only %d must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes; "+
 				"give all replicas the same replica-priority", listener.Address, name, n).
 				withCommand("redis-cli -h REPLICA CONFIG SET replica-priority 100")
@@ -379,12 +379,12 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 func capacityShortfall(n, master Node) string {
 	maxClients, _ := strconv.Atoi(n.Settings["maxclients"])
 	databases, _ := strconv.Atoi(n.Settings["databases"])
-	needed, _ := strconv.Atoi(master.Settings["databases"])
+	masterDatabases, _ := strconv.Atoi(master.Settings["databases"])
 	switch {
 	case 0 < maxClients && maxClients < master.Clients:
 		return fmt.Sprintf("its maxclients is %d, but the master has %d clients; raise maxclients and the open file limit, which caps it", maxClients, master.Clients)
-	case 0 < databases && databases < needed:
-		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", countOf(databases, "database"), needed)
+	case 0 < databases && databases < masterDatabases:
+		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", countOf(databases, "database"), masterDatabases)
 	}
 	return ""
 }

@@ -110,14 +110,14 @@ func (p *NodePoller) Poll(ctx context.Context) {
 		if v.Master == "" {
 			continue
 		}
-		group := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving())}
+		polled := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving())}
 		for _, replica := range m.Replicas[:min(len(m.Replicas), maxPolledReplicas)] {
 			if !strings.Contains(replica.Flags, "_down") && replica.Address != v.Master { // the Sentinels already report replicas that are down
-				group = append(group, p.pollNode(ctx, v.Name, replica.Address, false))
+				polled = append(polled, p.pollNode(ctx, v.Name, replica.Address, false))
 			}
 		}
-		p.compareLogins(ctx, group)
-		for _, n := range group {
+		p.compareLogins(ctx, polled)
+		for _, n := range polled {
 			nodes = append(nodes, n.Node)
 		}
 	}
@@ -182,7 +182,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 	if n.users == nil && p.authPassthrough[name] && (err == nil || node.Refused(err)) {
 		n.AuthOptional, n.ViaLoopback = p.tryWithoutLogin(ctx, addr)
 	}
-	if password, commandInfo := n.Settings["masterauth"]; commandInfo {
+	if password, ok := n.Settings["masterauth"]; ok {
 		n.masterauth = &config.Login{Username: n.Settings["masteruser"], Password: config.Secret(password)}
 		delete(n.Settings, "masterauth")
 	}
@@ -228,23 +228,23 @@ func parseCredentials(aclRules []string) map[string]string {
 
 // compareLogins checks that the nodes in group accept each other's masterauth and have the master's
 // users, so that they can swap roles. The master is group[0].
-func (p *NodePoller) compareLogins(ctx context.Context, group []polledNode) {
+func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 	type attempt struct {
 		addr  string
 		login config.Login
 	}
 	refusals := make(map[attempt]string)
-	for i := range group {
-		n, master := &group[i], group[0]
-		for _, other := range group {
+	for i := range nodes {
+		n, master := &nodes[i], nodes[0]
+		for _, other := range nodes {
 			if n.masterauth == nil || n.Estrange != "" || other.Address == n.Address || other.Fault != "" {
 				continue
 			}
-			q := attempt{other.Address, *n.masterauth}
-			if _, known := refusals[q]; !known {
-				refusals[q] = p.masterauthError(ctx, q.addr, q.login)
+			key := attempt{other.Address, *n.masterauth}
+			if _, known := refusals[key]; !known {
+				refusals[key] = p.masterauthError(ctx, key.addr, key.login)
 			}
-			if n.Estrange = refusals[q]; n.Estrange != "" {
+			if n.Estrange = refusals[key]; n.Estrange != "" {
 				n.Stranger = other.Address
 			}
 		}

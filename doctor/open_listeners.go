@@ -102,14 +102,14 @@ func defaultUserIsOpen(aclRules []string) bool {
 
 // tryWithoutLogin checks whether a node serves unauthenticated clients, for use when its ACL LIST
 // cannot be read. RESET drops any login that the node derived from holdfast's TLS certificate.
-func (p *NodePoller) tryWithoutLogin(ctx context.Context, addr string) (open, local bool) {
+func (p *NodePoller) tryWithoutLogin(ctx context.Context, addr string) (open, viaLoopback bool) {
 	_ = p.servers.WithConn(ctx, addr, config.Login{}, p.timeout, func(c *node.Conn) error {
 		replies, err := c.Pipeline([]string{"RESET"}, []string{"PING"}, []string{"EXISTS", "holdfast"})
 		open = err == nil && (replies[1].Err() == nil || replies[2].Err() == nil)
-		local = isLoopbackConn(c)
+		viaLoopback = isLoopbackConn(c)
 		return err
 	})
-	return open, local
+	return open, viaLoopback
 }
 
 // isLoopbackConn reports whether the node sees c as a local connection.

@@ -26,14 +26,14 @@ func (s Snapshot) checkRouters(l *troubleList) {
 		if r.State != vip.Fault && r.Shortcoming != "" {
 			l.add("vip-unfit", "", r.Name, "vip %s: this machine cannot fully serve clients (VRRP state: %s, standing: %s): %s", r.Name, r.State, r.Standing, r.Shortcoming)
 		}
-		if reason := legible.Counts(r.Rejected); reason != "" {
-			l.add("vip-rejected", "", r.Name, "vip %s: holdfast has rejected VRRP adverts since it started (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, reason)
+		if counts := legible.Counts(r.Rejected); counts != "" {
+			l.add("vip-rejected", "", r.Name, "vip %s: holdfast has rejected VRRP adverts since it started (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, counts)
 		}
-		if reason := legible.Counts(r.Alarms); reason != "" {
-			l.add("vip-alarm", "", r.Name, "vip %s: VRRP conflicts were detected since holdfast started (count by kind: %s); see the log for details", r.Name, reason)
+		if counts := legible.Counts(r.Alarms); counts != "" {
+			l.add("vip-alarm", "", r.Name, "vip %s: VRRP conflicts were detected since holdfast started (count by kind: %s); see the log for details", r.Name, counts)
 		}
-		if reason := legible.Counts(r.Failures); reason != "" {
-			l.add("vip-failure", "", r.Name, "vip %s: network operations have failed since holdfast started (count by operation: %s); see the log for the errors", r.Name, reason)
+		if counts := legible.Counts(r.Failures); counts != "" {
+			l.add("vip-failure", "", r.Name, "vip %s: network operations have failed since holdfast started (count by operation: %s); see the log for the errors", r.Name, counts)
 		}
 	}
 }

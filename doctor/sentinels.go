@@ -182,7 +182,7 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	case known%2 == 0:
 		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which tolerate no more failures than %d would; add or remove one", name, known, known-1)
 	}
-	if host, n := busiestHost(reports); n > 1 && known > 2 && known-n < needed {
+	if host, n := hostWithMostSentinels(reports); n > 1 && known > 2 && known-n < needed {
 		l.add("sentinels-together", name, "", "master %s: %d of %d Sentinels run on %s, so if that machine fails, the others cannot elect a leader for a failover; spread them over three machines", name, n, known, host)
 	}
 	if slices.ContainsFunc(reports, func(r masterReport) bool { return r.Quorum != reports[0].Quorum }) {
@@ -192,9 +192,9 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// busiestHost returns the host with the most Sentinels and their number. Loopback addresses are
+// hostWithMostSentinels returns the host with the most Sentinels and their number. Loopback addresses are
 // ignored, because they indicate a test setup.
-func busiestHost(reports []masterReport) (host string, count int) {
+func hostWithMostSentinels(reports []masterReport) (host string, count int) {
 	perHost := make(map[string]int)
 	for _, r := range reports {
 		if h, _, _ := net.SplitHostPort(r.sentinelAddr); !isLoopback(r.sentinelAddr) {
@@ -249,15 +249,15 @@ func formatPerSentinel(reports []masterReport, value func(masterReport) string) 
 const crashFailoverDuration = 3 * time.Second
 
 // checkMaxWait reports a hold.max_wait that would expire before a new master is served.
-func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, t proxy.MasterStats) {
-	downAfter, reports := m.DownAfter, s.masterReports(t.Name)
-	wait := time.Duration(t.MaxWait * float64(time.Second))
+func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterStats) {
+	downAfter, reports := m.DownAfter, s.masterReports(traffic.Name)
+	wait := time.Duration(traffic.MaxWait * float64(time.Second))
 	if wait == 0 || len(reports) == 0 || downAfter+crashFailoverDuration <= wait {
 		return // a wait of 0 means that holding is deliberately disabled
 	}
-	l.add("hold-short", t.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
-		"before the failover ends; lower down-after-milliseconds, or raise hold.max_wait to %v", t.Name, downAfter, wait, downAfter+15*time.Second).
-		withCommand("%s SENTINEL SET %s down-after-milliseconds 5000", redisCLI(reports[0].sentinelAddr), t.Name)
+	l.add("hold-short", traffic.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
+		"before the failover ends; lower down-after-milliseconds, or raise hold.max_wait to %v", traffic.Name, downAfter, wait, downAfter+15*time.Second).
+		withCommand("%s SENTINEL SET %s down-after-milliseconds 5000", redisCLI(reports[0].sentinelAddr), traffic.Name)
 }
 
 // abandonedWindow is how long an abandoned failover stays reported.

@@ -221,7 +221,7 @@ func (e *evaluator) listensOnVIP(l proxy.ListenerStats) bool {
 }
 
 // computeStanding returns how well this node serves clients and, if it is degraded, the reason.
-func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, clients []proxy.MasterStats) (s vip.Standing, reason string) {
+func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, traffic []proxy.MasterStats) (s vip.Standing, reason string) {
 	s = vip.Able
 	degrade := func(to vip.Standing, format string, args ...any) {
 		if to < s {
@@ -256,8 +256,8 @@ func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterSta
 		case m.LoginRefused: // some clients may depend on holdfast's login
 			degrade(vip.Lesser, "Redis master %s: %s", name, m.LastProbe)
 		}
-		if i := slices.IndexFunc(clients, func(c proxy.MasterStats) bool { return c.Name == name && c.Barred }); i >= 0 {
-			degrade(vip.Helpless, "cannot connect clients to Redis master %s: %s", name, clients[i].Trouble)
+		if i := slices.IndexFunc(traffic, func(c proxy.MasterStats) bool { return c.Name == name && c.Barred }); i >= 0 {
+			degrade(vip.Helpless, "cannot connect clients to Redis master %s: %s", name, traffic[i].Trouble)
 		}
 	}
 	return s, reason

@@ -85,30 +85,30 @@ type Moves struct {
 	Longest float64 `json:"longest_seconds"` // longest time that clients waited during a migration
 }
 
-func (b Sources) nodes() []doctor.Node {
-	if b.Nodes == nil {
+func (src Sources) nodes() []doctor.Node {
+	if src.Nodes == nil {
 		return nil
 	}
-	return b.Nodes()
+	return src.Nodes()
 }
 
-func (b Sources) lostLines() uint64 {
-	if b.LostLines == nil {
+func (src Sources) lostLines() uint64 {
+	if src.LostLines == nil {
 		return 0
 	}
-	return b.LostLines()
+	return src.LostLines()
 }
 
-func (b Sources) reload() Reload {
-	if b.Reload == nil {
+func (src Sources) reload() Reload {
+	if src.Reload == nil {
 		return Reload{}
 	}
-	return b.Reload()
+	return src.Reload()
 }
 
-func (b Sources) moves() (m Moves) {
-	if b.Moves != nil {
-		m = b.Moves()
+func (src Sources) moves() (m Moves) {
+	if src.Moves != nil {
+		m = src.Moves()
 	}
 	return m
 }

@@ -36,10 +36,10 @@ type latencyCounts struct{ total, node durations.Counts }
 func (s sample) sub(earlier sample) sample {
 	d := sample{answered: s.answered - earlier.answered, bytes: s.bytes - earlier.bytes, waiting: s.waiting}
 	var total durations.Counts
-	for i, t := range s.latencies {
-		t = latencyCounts{t.total.Since(earlier.latencies[i].total), t.node.Since(earlier.latencies[i].node)}
-		d.latencies = append(d.latencies, t)
-		total.Merge(t.total)
+	for i, counts := range s.latencies {
+		counts = latencyCounts{counts.total.Since(earlier.latencies[i].total), counts.node.Since(earlier.latencies[i].node)}
+		d.latencies = append(d.latencies, counts)
+		total.Merge(counts.total)
 	}
 	d.p99 = total.Quantile(0.99)
 	return d
@@ -103,16 +103,16 @@ type Latency struct {
 func (h *history) latency(master int) Latency {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	var total latencyCounts
+	var sum latencyCounts
 	for _, s := range h.samples {
 		if s.latencies != nil {
-			total.total.Merge(s.latencies[master].total)
-			total.node.Merge(s.latencies[master].node)
+			sum.total.Merge(s.latencies[master].total)
+			sum.node.Merge(s.latencies[master].node)
 		}
 	}
 	return Latency{
-		Commands: total.total.Count, Half: total.total.Quantile(0.5).Seconds(), Most: total.total.Quantile(0.99).Seconds(),
-		NodeHalf: total.node.Quantile(0.5).Seconds(), NodeMost: total.node.Quantile(0.99).Seconds(),
+		Commands: sum.total.Count, Half: sum.total.Quantile(0.5).Seconds(), Most: sum.total.Quantile(0.99).Seconds(),
+		NodeHalf: sum.node.Quantile(0.5).Seconds(), NodeMost: sum.node.Quantile(0.99).Seconds(),
 	}
 }
 

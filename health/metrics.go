@@ -55,13 +55,13 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	}
 	sentinelStats := snap.Sentinel
 	for _, m := range sentinelStats.Masters {
-		out.view(m)
+		out.master(m)
 		out.replicas(m)
 		out.failovers(m)
-		out.evidence(m)
+		out.probesAndEvents(m)
 	}
 	for _, v := range sentinelStats.Deputies {
-		out.state(*v)
+		out.masterState(*v)
 	}
 	for _, s := range sentinelStats.Sentinels {
 		out.sentinel(s)
@@ -120,8 +120,8 @@ func (out metricSink) counter(name, help string, value uint64, labels ...string)
 
 // counterVec emits one counter for each key of counts, with the key as the value of label.
 func (out metricSink) counterVec(name, help, label string, counts map[string]uint64, labels ...string) {
-	for reason, n := range counts {
-		out.counter(name, help, n, append([]string{label, reason}, labels...)...)
+	for key, n := range counts {
+		out.counter(name, help, n, append([]string{label, key}, labels...)...)
 	}
 }
 
@@ -138,9 +138,9 @@ func (out metricSink) emit(kind prometheus.ValueType, name, help string, value f
 func (out metricSink) histogram(name, help string, c durations.Counts, labels ...string) {
 	desc, values := newDesc(name, help, labels)
 	buckets, n := make(map[float64]uint64), uint64(0)
-	for i, edge := range durations.BucketBounds {
+	for i, upperBound := range durations.BucketBounds {
 		n += c.Each[i]
-		buckets[edge.Seconds()] = n
+		buckets[upperBound.Seconds()] = n
 	}
 	m, err := prometheus.NewConstHistogram(desc, c.Count, c.Seconds, buckets, values...)
 	if err != nil {
@@ -169,17 +169,17 @@ func boolToFloat(b bool) float64 {
 	return 0
 }
 
-func (out metricSink) listeners(t proxy.Stats) {
-	out.gauge("draining", "1 if the process is draining.", boolToFloat(t.Draining))
-	out.gauge("upstreams", "Open connections to Redis nodes, masters and replicas.", float64(t.Upstreams))
-	out.gauge("shared_upstreams", "Open connections to Redis nodes that are shared by many clients.", float64(t.Shared))
-	out.counter("connections_total", "Client connections accepted.", t.Connections)
-	out.counter("connections_turned_away_total", "Client connections rejected because limits.max_clients or the open file limit was reached.", t.TurnedAway)
-	for _, b := range t.Bounds {
+func (out metricSink) listeners(st proxy.Stats) {
+	out.gauge("draining", "1 if the process is draining.", boolToFloat(st.Draining))
+	out.gauge("upstreams", "Open connections to Redis nodes, masters and replicas.", float64(st.Upstreams))
+	out.gauge("shared_upstreams", "Open connections to Redis nodes that are shared by many clients.", float64(st.Shared))
+	out.counter("connections_total", "Client connections accepted.", st.Connections)
+	out.counter("connections_turned_away_total", "Client connections rejected because limits.max_clients or the open file limit was reached.", st.TurnedAway)
+	for _, b := range st.Bounds {
 		out.gauge("bound_used", "Usage of the resource named by the bound label: clients, open files, or bytes buffered for clients.", float64(b.Used), "bound", b.Name)
 		out.gauge("bound_limit", "Limit of the resource named by the bound label.", float64(b.Limit), "bound", b.Name)
 	}
-	for _, l := range t.Listeners {
+	for _, l := range st.Listeners {
 		labels := []string{"listener", l.Address, "master", l.Master, "mode", l.Mode}
 		out.gauge("clients", "Connected clients.", float64(l.Clients), labels...)
 		out.gauge("listener_bound", "1 if the listener is accepting connections.", boolToFloat(l.Bound), labels...)
@@ -241,7 +241,7 @@ func (out metricSink) connections(m proxy.MasterStats) {
 	out.counter("role_denied_total", "Connections on which the node reported that it is not a master.", m.RoleDenied, labels...)
 }
 
-func (out metricSink) state(v sentinel.View) {
+func (out metricSink) masterState(v sentinel.View) {
 	for state := sentinel.Unknown; state <= sentinel.Doubt; state++ {
 		out.gauge("master_state", "1 for the master's current state in holdfast, 0 for the other states.", boolToFloat(state == v.State),
 			"state", state.String(), "master", v.Name)
@@ -249,9 +249,9 @@ func (out metricSink) state(v sentinel.View) {
 	out.gauge("master_info", "Address of the master, as a label. Always 1.", 1, "address", v.Master, "master", v.Name)
 }
 
-func (out metricSink) view(m sentinel.MasterStats) {
+func (out metricSink) master(m sentinel.MasterStats) {
 	labels, v := []string{"master", m.View.Name}, m.View
-	out.state(v)
+	out.masterState(v)
 	out.gauge("master_epoch", "Epoch of the Sentinel configuration that names the current master.", float64(v.Epoch), labels...)
 	out.gauge("master_proven", "1 if holdfast has verified the master's role: the node itself replied role:master.", boolToFloat(v.Proven), labels...)
 	if !v.Since.IsZero() {
@@ -287,7 +287,7 @@ func (out metricSink) failovers(m sentinel.MasterStats) {
 	}
 }
 
-func (out metricSink) evidence(m sentinel.MasterStats) {
+func (out metricSink) probesAndEvents(m sentinel.MasterStats) {
 	labels := []string{"master", m.View.Name}
 	out.counter("view_late_total", "Times that commands were forwarded while Sentinel events were still unprocessed after 250 ms, because holdfast was short of CPU.", m.Unheard, labels...)
 	out.counter("evidence_probes_total", "Role checks of the master triggered by errors or missing replies on connections that carry client commands.", m.Doubts, labels...)

@@ -83,11 +83,11 @@ func (st *Status) readiness(master string) response {
 	if master != "" && len(reasons) > 0 || !st.servesAnyMaster() {
 		return textResponse(http.StatusServiceUnavailable, strings.Join(reasons, "\n"))
 	}
-	lines := "ready"
+	body := "ready"
 	for _, t := range st.Troubles {
 		if t.Concerns(master) && (t.ID == "clients-unattached" || t.Unready) {
-			lines += "\nbut " + t.Text
+			body += "\nbut " + t.Text
 		}
 	}
-	return textResponse(http.StatusOK, lines)
+	return textResponse(http.StatusOK, body)
 }

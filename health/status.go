@@ -105,13 +105,13 @@ func (s *Server) status() *Status {
 		Proxy: proxyStats.Totals,
 	}
 	st.Certificates, st.Reload = nonNil(sentinelStats.Certificates), s.sources.reload()
-	for i, t := range proxyStats.Masters {
-		m := masterStatus(sentinelStats, withDeprecatedHolds(t))
+	for i, traffic := range proxyStats.Masters {
+		m := masterStatus(sentinelStats, withDeprecatedHolds(traffic))
 		m.Latency = s.history.latency(i)
 		st.Masters = append(st.Masters, m)
 	}
-	for i, snap := range st.Sentinels {
-		st.Sentinels[i].Masters = nonNil(snap.Masters)
+	for i, sn := range st.Sentinels {
+		st.Sentinels[i].Masters = nonNil(sn.Masters)
 	}
 	st.Proxy.Bounds = nonNil(st.Proxy.Bounds)
 	st.Troubles = nonNil(s.troubleHistory.SetSince(now, snap.Troubles()))
@@ -161,14 +161,14 @@ func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 	return m
 }
 
-func failoverStatus(f sentinel.Failover, clientStats []proxy.FailoverReport) Failover {
+func failoverStatus(f sentinel.Failover, reports []proxy.FailoverReport) Failover {
 	out := Failover{
 		Number: f.Number, From: f.From, To: f.To, Epoch: f.Epoch, Why: f.Why, Began: f.Began,
 		Held: f.Held().Seconds(), Steps: failoverSteps(f), Lost: f.Lost,
 	}
-	for i, c := range clientStats {
+	for i, c := range reports {
 		if c.Number == f.Number {
-			out.Clients = &clientStats[i]
+			out.Clients = &reports[i]
 		}
 	}
 	return out

@@ -24,18 +24,18 @@ type throttled[T any] struct {
 	nextAt time.Time // when the burst allowance is fully restored
 }
 
-func (p *throttled[T]) get() T {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+func (t *throttled[T]) get() T {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	now := time.Now()
-	if p.nextAt.Before(now) {
-		p.nextAt = now
+	if t.nextAt.Before(now) {
+		t.nextAt = now
 	}
-	if p.nextAt.Sub(now) < computeBurst*computeInterval {
-		p.last = p.compute()
-		p.nextAt = p.nextAt.Add(max(computeInterval, computeCostFactor*time.Since(now)))
+	if t.nextAt.Sub(now) < computeBurst*computeInterval {
+		t.last = t.compute()
+		t.nextAt = t.nextAt.Add(max(computeInterval, computeCostFactor*time.Since(now)))
 	}
-	return p.last
+	return t.last
 }
 
 // throttleFunc returns a throttled version of a function that can fail.
@@ -44,12 +44,12 @@ func throttleFunc[T any](compute func() (T, error)) func() (T, error) {
 		value T
 		err   error
 	}
-	p := &throttled[result]{compute: func() result {
+	t := &throttled[result]{compute: func() result {
 		value, err := compute()
 		return result{value, err}
 	}}
 	return func() (T, error) {
-		res := p.get()
+		res := t.get()
 		return res.value, res.err
 	}
 }
@@ -69,8 +69,8 @@ func textResponse(code int, body string) response {
 
 // throttledHandler serves a response that is recomputed at a limited rate.
 func throttledHandler(compute func() response) http.Handler {
-	p := &throttled[response]{compute: compute}
-	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { p.get().write(w) })
+	t := &throttled[response]{compute: compute}
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { t.get().write(w) })
 }
 
 func (r response) write(w http.ResponseWriter) {

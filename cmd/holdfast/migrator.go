@@ -137,21 +137,21 @@ type unauthenticatedConns struct {
 
 const maxUnauthenticatedConns = 16
 
-func (s *unauthenticatedConns) add(conn net.Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.conns) == maxUnauthenticatedConns {
-		s.conns[0].Close()
-		s.conns = s.conns[1:]
+func (u *unauthenticatedConns) add(conn net.Conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if len(u.conns) == maxUnauthenticatedConns {
+		u.conns[0].Close()
+		u.conns = u.conns[1:]
 	}
-	s.conns = append(s.conns, conn)
+	u.conns = append(u.conns, conn)
 }
 
 // remove stops tracking a connection that has authenticated or failed.
-func (s *unauthenticatedConns) remove(conn net.Conn) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.conns = slices.DeleteFunc(s.conns, func(c net.Conn) bool { return c == conn })
+func (u *unauthenticatedConns) remove(conn net.Conn) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.conns = slices.DeleteFunc(u.conns, func(c net.Conn) bool { return c == conn })
 }
 
 // run accepts connections from peers and sends preempt requests until ctx is done.

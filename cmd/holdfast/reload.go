@@ -240,8 +240,8 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	if err == nil {
 		allowSwitchovers, err = srv.group.BlockSwitchovers()
 	}
-	ceded := err == nil
-	if ceded {
+	routersPaused := err == nil
+	if routersPaused {
 		srv.migrator.migrationMu.Lock()
 		s.conn.SetTimeout(replyTimeout)
 		owned := srv.routers.Pause()
@@ -267,7 +267,7 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 		err = errors.New("the new process exited; see the log for the reason")
 	}
 	s.kill()
-	if ceded {
+	if routersPaused {
 		srv.routers.Resume()
 		srv.migrator.migrationMu.Unlock()
 		allowSwitchovers()
@@ -434,12 +434,12 @@ func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver
 	defer cancel()
 	for lingerCtx.Err() == nil {
 		adoptionFinished := r.adoptionFinished() // checked first, so that this pass includes the last adopted clients
-		for again := true; again && s.err == nil; {
+		for needsAnotherPass := true; needsAnotherPass && s.err == nil; {
 			// With thousands of clients, a single one-second pass may not be enough.
 			passCtx, cancelPass := context.WithTimeout(lingerCtx, time.Second)
 			batch := srv.proxy.HandOver(passCtx, s.transferClients)
 			handedOver.Add(batch)
-			again = batch.Clients > 0 && passCtx.Err() != nil
+			needsAnotherPass = batch.Clients > 0 && passCtx.Err() != nil
 			cancelPass()
 		}
 		srv.proxy.CloseClientsAt(srv.missingVIPs())

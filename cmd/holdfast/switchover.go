@@ -21,9 +21,9 @@ import (
 // newSwitchoverFunc returns a function that runs a switchover and lets it drain the commands in
 // flight in p.
 func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Context, sentinel.Switchover) error {
-	return func(ctx context.Context, o sentinel.Switchover) error {
-		o.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, o.Master) }
-		return group.Switchover(ctx, o)
+	return func(ctx context.Context, opts sentinel.Switchover) error {
+		opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
+		return group.Switchover(ctx, opts)
 	}
 }
 
