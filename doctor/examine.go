@@ -31,7 +31,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	group := sentinel.New(cfg.Sentinel, failover, cfg.Masters(), cfg.Redis.TLS, zerolog.Nop())
 	for _, listener := range cfg.Listeners {
 		isUnbound := func(t Trouble) bool { return t.ID == "listener-unbound" && t.About == listener.Address }
-		if !slices.ContainsFunc(l.troubles, isUnbound) { // if the address is in use, its owner may be the Redis node itself
+		if !slices.ContainsFunc(l.troubles, isUnbound) { // do not register an address that is in use as holdfast's own: the Redis node itself may be listening there
 			group.AddListenAddress(listener.Address)
 		}
 	}

@@ -43,7 +43,8 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	checkClients(l, m, traffic)
 }
 
-// checkReplicaSelector reports troubles of listeners that serve only replicas.
+// checkReplicaSelector reports troubles of the listeners with role: replica. v is the View of the
+// replica selected for them.
 func checkReplicaSelector(l *troubleList, v sentinel.View, traffic proxy.MasterStats) {
 	if !v.Serving() {
 		trouble := l.add("replicas-unserved", v.Name, "", "%s: no replica is available for listeners with role: replica (%s)", v.Name, v.Reason)
@@ -118,7 +119,8 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 // isDown reports whether the Sentinels consider a replica down.
 func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
 
-// ReplicaProblem returns a short reason why r could not take over as master, or "" if it could.
+// ReplicaProblem returns a short reason why r is not replicating normally and so could not take
+// over as master, or "" if it is. It does not consider r.Priority or r.Refused.
 func ReplicaProblem(r sentinel.Replica) string {
 	switch {
 	case isDown(r):
@@ -323,8 +325,8 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 	}
 }
 
-// checkRoleSwap reports problems of a node that is the master or a linked replica, mainly those
-// that would appear once it swapped roles.
+// checkRoleSwap checks a node that is the master or a linked replica. It mainly reports problems
+// that would appear only after a failover changes the node's role.
 func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 	name := m.View.Name
 	linked, _ := countLinkedReplicas(m)

@@ -26,8 +26,8 @@ type Node struct {
 	Settings map[string]string // polled CONFIG values; nil if CONFIG GET is not permitted
 	NoWrites string            // the error reply of a master that refuses all writes
 
-	Stranger string   // address of the first node, starting with the master, that rejects this node's masterauth
-	Estrange string   // the error reply from Stranger
+	Stranger string   // address of the first node, starting with the master, that rejects this node's masterauth; "" if none does
+	Estrange string   // why the node at Stranger rejects that login; "" if no node does
 	Unknown  []string // users of the master that could not log in to this node
 	Unsaved  bool     // the last write to disk failed
 	Overfull bool     // the data set exceeds maxmemory, which a replica ignores

@@ -58,7 +58,8 @@ func (t Trouble) Concerns(master string) bool {
 	return master == "" || t.Master == "" || t.Master == master
 }
 
-// Snapshot is the state of the lower packages at one point in time.
+// Snapshot is the input of the checks: the state of the Sentinels, the proxy, the virtual routers
+// and the Redis nodes at one point in time.
 type Snapshot struct {
 	Now         time.Time
 	Sentinel    sentinel.Stats

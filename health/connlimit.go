@@ -122,8 +122,8 @@ func (l *connLimiter) update(r *http.Request, change func(*trackedConn)) {
 	}
 }
 
-// wrap marks each request as in flight and passes it to handler without its body, because a library
-// would buffer whatever a client sends. The only body that is read is a switchover form.
+// wrap marks each request as in flight and passes it to handler without its body, so that no
+// handler can buffer an arbitrarily large one. The only body that is read is a switchover form.
 func (l *connLimiter) wrap(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.update(r, func(tc *trackedConn) { tc.inFlight, tc.lastActiveAt = true, time.Now() })

@@ -162,9 +162,10 @@ func localAddresses() map[netip.Addr]bool {
 // avoids an alarm on every start.
 const startupGrace = 5 * time.Second
 
-// partitionGrace is how long a node that was serving tolerates signs of a minority partition, which
-// a slow machine can also cause. Nothing is written during this short time, whereas releasing the
-// addresses would disconnect every client.
+// partitionGrace is how long a node that was serving keeps its addresses despite signs that it is
+// on the minority side of a partition. A slow machine can cause the same signs. Waiting is safe
+// because no writes are forwarded meanwhile, whereas releasing the addresses would disconnect every
+// client.
 const partitionGrace = time.Second
 
 // evaluator decides how well this node serves clients that connect to the addresses of one VRRP

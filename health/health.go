@@ -1,5 +1,5 @@
-// Package health serves the state of the lower packages over HTTP: health probes, Prometheus
-// metrics, a JSON status and a status page.
+// Package health serves the state of the proxy, the Sentinels and the virtual routers over HTTP:
+// health probes, Prometheus metrics, a JSON status and a status page.
 //
 // GET requests have no side effects. Four POST requests change state: switchover, reload, yield (of
 // virtual addresses) and kill (of a client); this package only forwards them. All output comes from
@@ -7,8 +7,8 @@
 // are limited. The server runs for the whole life of the process and never makes it exit: if its
 // address is in use, it retries.
 //
-// The package makes one decision, because no other has all the inputs: whether this node is fit to
-// own the virtual addresses. See [Fitness].
+// The package also decides whether this node is fit to own the virtual addresses, because no other
+// package has all the inputs. See [Fitness].
 package health
 
 import (
@@ -41,7 +41,7 @@ type Build struct {
 	Go      string `json:"go"`
 }
 
-// Sources connects the server to the snapshots and actions of the lower packages. All functions
+// Sources connects the server to the statistics and actions of the rest of holdfast. All functions
 // must be safe for concurrent use.
 type Sources struct {
 	Sentinel func() sentinel.Stats
@@ -67,7 +67,7 @@ type Sources struct {
 	// temporary changes are undone. It sets the Drain option itself.
 	Switchover func(context.Context, sentinel.Switchover) error
 	// Yield moves the addresses of the named vip (of all, if name is empty) to another node, and
-	// calls report for each step.
+	// calls report for each vip that has moved.
 	Yield func(ctx context.Context, name string, report func(string)) error
 	// Moves returns statistics on client migration between nodes. It may be nil.
 	Moves func() Moves
@@ -81,7 +81,7 @@ type Moves struct {
 	Gone    uint64  `json:"gone"`            // clients that migrated to another node
 	Come    uint64  `json:"come"`            // clients that migrated from another node
 	Ended   uint64  `json:"ended"`           // clients that were closed because they could not migrate
-	Failed  uint64  `json:"failed"`          // cancelled migrations; their clients stayed on this node
+	Failed  uint64  `json:"failed"`          // cancelled migrations; their clients normally stay on this node
 	Longest float64 `json:"longest_seconds"` // longest time that clients waited during a migration
 }
 

@@ -93,10 +93,10 @@ func (h *history) add(s sample) {
 // Latency is the command latency over the last minute, in seconds.
 type Latency struct {
 	Commands uint64  `json:"commands"` // number of commands timed; each client has at most one timed at a time
-	Half     float64 `json:"p50"`
-	Most     float64 `json:"p99"`
+	Half     float64 `json:"p50"`      // median, from receiving a command to sending its reply
+	Most     float64 `json:"p99"`      // 99th percentile of the same time
 	NodeHalf float64 `json:"node_p50"` // median time spent at the master or a replica
-	NodeMost float64 `json:"node_p99"`
+	NodeMost float64 `json:"node_p99"` // 99th percentile of the time spent at the master or a replica
 }
 
 // latency returns the latency of the master with the given index.
@@ -119,7 +119,7 @@ func (h *history) latency(master int) Latency {
 // Plot is one graph on the status page.
 type Plot struct {
 	Title     string
-	Now, Most string
+	Now, Most string // the latest and the highest value, formatted
 	Points    string // SVG polyline points, maxSamples wide and plotHeight high
 }
 

@@ -11,7 +11,7 @@ import (
 	"holdfast/doctor"
 )
 
-// snapshot collects the current state of the lower packages.
+// snapshot collects the current state from s.sources.
 func (s *Server) snapshot() doctor.Snapshot {
 	now, proxyStats := time.Now(), s.sources.Proxy()
 	unreplicated := make(map[string]uint64)

@@ -22,7 +22,7 @@ func formatLag(r sentinel.Replica) string {
 	if r.Lag < 0 {
 		return "-"
 	}
-	if r.Behind > 2 { // a smaller delay is only the interval at which replicas report
+	if r.Behind > 2 { // replicas report their offset only once a second, so a smaller delay means nothing
 		return formatBytes(uint64(r.Lag)) + ", " + formatSeconds(r.Behind)
 	}
 	return formatBytes(uint64(r.Lag))

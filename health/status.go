@@ -13,7 +13,8 @@ import (
 	"holdfast/vip"
 )
 
-// processStartedAt is set before the configuration is read.
+// processStartedAt is set before the configuration is read. "holdfast reload" relies on this: a
+// process that started after its request has read the new configuration.
 var processStartedAt = time.Now()
 
 // Status is a snapshot of holdfast's state and the body of /status. Times are absolute; durations
@@ -93,7 +94,7 @@ type Step struct {
 	After float64 `json:"after"` // seconds since the failover began
 }
 
-// status combines the snapshots of the lower packages.
+// status builds the current Status from s.sources.
 func (s *Server) status() *Status {
 	snap := s.snapshot()
 	now, sentinelStats, proxyStats := snap.Now, snap.Sentinel, snap.Proxy

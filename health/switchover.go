@@ -21,11 +21,12 @@ import (
 const (
 	defaultSwitchoverTimeout = 30 * time.Second
 	maxSwitchoverTimeout     = 5 * time.Minute
-	cleanupTimeout           = 20 * time.Second // to undo temporary changes and report the result
+	cleanupTimeout           = 20 * time.Second // to undo temporary changes and report the result; also the timeout of a yield
 	clientSummaryTimeout     = 2 * time.Second  // for the proxy to finish its statistics of the failover
 )
 
-// OutcomeTrailer is the HTTP trailer that contains the outcome of a switchover.
+// OutcomeTrailer is the HTTP trailer that contains the outcome of a switchover, yield or kill
+// request.
 const OutcomeTrailer = "Holdfast-Outcome"
 
 // Values of OutcomeTrailer.

@@ -22,7 +22,8 @@ import (
 )
 
 // migrateAll moves all virtual addresses that this node owns to other nodes, and migrates their
-// clients. An address for which this fails is released in the normal way afterwards.
+// clients. If that fails for an address, the shutdown that follows releases it and closes its
+// clients.
 func (m *migrator) migrateAll(ctx context.Context) {
 	for _, r := range m.routers.Stats() {
 		if r.State != vip.Master {

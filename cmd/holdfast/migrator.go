@@ -95,7 +95,7 @@ type migrator struct {
 	log             zerolog.Logger
 	preemptRequests <-chan string // VRRP instances whose addresses this node must request from their owner
 	unauthenticated unauthenticatedConns
-	migrationMu     sync.Mutex // locked during a migration, and permanently once a successor owns the routers
+	migrationMu     sync.Mutex // locked during a migration; stays locked once a successor owns the routers, so that no migration starts here afterwards
 
 	mu            sync.Mutex // guards the fields below
 	moves         health.Moves
@@ -121,8 +121,8 @@ func (m *migrator) maxUnownedTime(name string) time.Duration {
 	return min(unownedTimeCap, 2*time.Duration(m.vips[i].AdvertInterval))
 }
 
-// beforeElection reports whether too little time has passed since the given moment for a VRRP
-// election to have happened. The check is needed because this process may have been suspended.
+// beforeElection reports whether since is so recent that no VRRP election can have taken place
+// after it. The check is needed because this process may have been suspended.
 func (m *migrator) beforeElection(name string, since time.Time) bool {
 	return time.Since(since) < m.maxUnownedTime(name)*3/2
 }

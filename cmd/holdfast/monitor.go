@@ -22,7 +22,7 @@ type processMonitor struct {
 	mu            sync.Mutex
 	stopRequested bool           // an external stop signal has arrived
 	stopSignal    syscall.Signal // the last signal sent to all processes: sigDrain, sigExit, or 0 for none
-	servingPID    int            // 0 if this process is serving
+	servingPID    int            // the successor that is serving, or 0 if none is; set only in the first process
 	running       map[int]chan struct{}
 	exitCode      int           // exit code of the serving process, once it has exited
 	servingExited chan struct{} // closed when the serving process has exited

@@ -276,8 +276,8 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 }
 
 // handOverFirstBatch hands one batch of clients to the successor as a trial, and then sends
-// commitAll. If the successor crashes or hangs on this batch, the reload fails and the other
-// clients are unaffected.
+// commitAll. If the successor crashes or hangs on this batch, the reload fails and at most these
+// clients are lost.
 func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (handedOver proxy.HandoverResult, err error) {
 	batchCtx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()

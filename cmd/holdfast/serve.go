@@ -162,7 +162,7 @@ type server struct {
 }
 
 // releaseTimeout is how long the drain waits for the routers to release their addresses. The
-// routers need a fifth of this time, but notify commands may take longer.
+// routers need a fifth of this time, but the notify commands that they run may take longer.
 const releaseTimeout = time.Second
 
 // lifecycle is the state of a process from startup to exit. It is owned by server.run.

@@ -142,8 +142,8 @@ func (srv server) awaitTakeover(ctx context.Context) error {
 	return err
 }
 
-// stillVerifying reports whether any master is not verified yet. It ignores refused masters,
-// because waiting would not change their state.
+// stillVerifying reports whether any master is not verified yet. It ignores masters that are
+// refused because of failover.lineage: require, since waiting would not change their state.
 func (srv server) stillVerifying() bool {
 	unverified := srv.unverifiedMasters()
 	for _, m := range srv.group.Stats().Masters {
