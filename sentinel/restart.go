@@ -38,7 +38,7 @@ type restartInfo struct {
 // replicaData is what a replica reports about its data. If it did not reply, only announced is
 // meaningful.
 type replicaData struct {
-	name      string // host:port as it announces itself
+	announced string // host:port as it announces itself
 	history   replHistory
 	offset    int64
 	keys      int64     // -1 if unknown
@@ -61,7 +61,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 		wg.Go(func() {
 			r, startedAt := &s.replicas[i], time.Now()
 			info := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			r.name, r.history, r.keys = replicas[i].announced, parseReplHistory(info), -1
+			r.announced, r.history, r.keys = replicas[i].announced, parseReplHistory(info), -1
 			r.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
 			if info["loading"] == "0" {
 				r.keys = countKeys(info)
@@ -117,7 +117,7 @@ func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) b
 	return s.partialSyncDenied && slices.ContainsFunc(old.Attached, func(name string) bool {
 		return !slices.ContainsFunc(s.replicas, func(r replicaData) bool {
 			continues := current.prevID != "" && r.history.id == current.id && r.history.prevID == current.prevID
-			return r.name == name && (r.history.id == old.ID || continues || r.startedAt.After(old.Time))
+			return r.announced == name && (r.history.id == old.ID || continues || r.startedAt.After(old.Time))
 		})
 	})
 }

@@ -14,7 +14,7 @@ func TestRestartDataLossDetection(t *testing.T) {
 	}
 	emptyStart, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
 	replica := func(denied bool, h replHistory, offset, keys int64) restartInfo {
-		return restartInfo{[]replicaData{{name: "r", history: h, offset: offset, keys: keys}}, denied}
+		return restartInfo{[]replicaData{{announced: "r", history: h, offset: offset, keys: keys}}, denied}
 	}
 	old, copied := replHistory{id: "old"}, replHistory{id: "new"}
 	restartedReplica := replica(true, copied, 100, 10)
