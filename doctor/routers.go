@@ -24,7 +24,7 @@ func (s Snapshot) checkRouters(l *troubleList) {
 			l.add("vip-fault", "", r.Name, "vip %s: this machine cannot own %s: %s", r.Name, strings.Trim(fmt.Sprint(r.Addresses), "[]"), r.Why)
 		}
 		if r.State != vip.Fault && r.Shortcoming != "" {
-			l.add("vip-unfit", "", r.Name, "vip %s: this machine cannot fully serve clients (VRRP state: %s, standing: %s): %s", r.Name, r.State, r.Standing, r.Shortcoming)
+			l.add("vip-unfit", "", r.Name, "vip %s: this machine cannot fully serve clients (VRRP state: %s): %s", r.Name, r.State, r.Shortcoming)
 		}
 		if counts := legible.Counts(r.Rejected); counts != "" {
 			l.add("vip-rejected", "", r.Name, "vip %s: holdfast has rejected VRRP adverts since it started (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, counts)

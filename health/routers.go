@@ -56,7 +56,7 @@ func formatLease(now time.Time, r vip.Stats) string {
 // formatPeer describes the router that sent the most recent advert.
 func formatPeer(now time.Time, r vip.Stats) string {
 	if r.Peer == nil {
-		return "none heard"
+		return "no advert received"
 	}
 	return fmt.Sprintf("%v, priority %d, %s", r.Peer.Address, r.Peer.Priority, formatAgo(now, r.Peer.Heard))
 }

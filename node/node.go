@@ -257,10 +257,10 @@ func (c *Conn) Next() (Reply, error) {
 		n, done, err := reply.Scan(c.in[offset:])
 		if offset += n; err != nil || int64(offset)+reply.Need() > maxReplySize || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
 			if c.sentPassword {
-				return nil, errors.New("unexpected reply: not a Redis server or Sentinel")
+				return nil, errors.New("unexpected reply: not a Redis server or Sentinel, or the reply is too large")
 			}
 			line, _, _ := bytes.Cut(c.in, []byte("\r\n"))
-			return nil, fmt.Errorf("unexpected reply %.60q: not a Redis server or Sentinel", line)
+			return nil, fmt.Errorf("unexpected reply %.60q: not a Redis server or Sentinel, or the reply is too large", line)
 		}
 		if done {
 			frame := Reply(c.in[:offset:offset])

@@ -88,7 +88,7 @@ func (m *stateMachine) isUntrustedLeader(leaderID string) bool {
 			return false
 		}
 	}
-	m.queueLog(levelWarn, "unknown leader", "ignoring a failover led by Sentinel %.8s: no other Sentinel knows that Sentinel, and the previous failover promoted no replica", leaderID)
+	m.queueLog(levelWarn, "unknown leader", "ignoring a failover led by Sentinel %.8s: no other Sentinel knows that Sentinel, and a recent failover promoted no replica", leaderID)
 	return true
 }
 

@@ -214,5 +214,5 @@ func (m *stateMachine) lineageRefusal() string {
 	if !m.lineage.Refused {
 		return ""
 	}
-	return m.lineage.Broken + "; this master gets no commands until holdfast is restarted (failover.lineage: require)"
+	return m.lineage.Broken + "; this master gets no commands until holdfast is restarted (failover.lineage: require) or reloaded with lineage: warn"
 }

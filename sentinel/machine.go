@@ -323,7 +323,7 @@ func (m *stateMachine) handleDemotion(now time.Time, result demotionResult) {
 		m.counts.Demotions++
 		m.queueLog(levelWarn, "demote", "the old master %s still reported role:master; holdfast made it a replica of %s and disconnected its clients", result.oldMaster, result.announcedMaster)
 	case result.skipReason != "":
-		old.skipReason = fmt.Sprintf("%s and %s both report role:master and have different data: %s. holdfast leaves both unchanged; "+
+		old.skipReason = fmt.Sprintf("%s and %s both report role:master and may have different data: %s. holdfast leaves both unchanged; "+
 			"Sentinel will make %[1]s a replica of %[2]s, and any data that exists only on %[1]s will be lost", result.oldMaster, result.newMaster, result.skipReason)
 		m.counts.FailedDemotions++
 		m.queueLog(levelWarn, "demote", "%s", old.skipReason)

@@ -162,7 +162,7 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptio
 		return "", fmt.Errorf("%s stopped responding after it was told to resume %s: %w", target.peer, formatClients(len(clients)), err)
 	}
 	m.log.Info().Str("vip", r.Name).Str("to", target.peer).Int("clients", target.Clients).Int("ended", closed).
-		Str("within", elapsed.Round(time.Millisecond).String()).Msg("migrated clients and their virtual address to another node")
+		Dur("elapsed_ms", elapsed).Str("within", elapsed.Round(time.Millisecond).String()).Msg("migrated clients and their virtual address to another node")
 	return fmt.Sprintf("%s now owns the addresses; %s migrated in %v, %d could not migrate and must reconnect",
 		target.peer, formatClients(target.Clients), elapsed.Round(time.Millisecond), closed), nil
 }

@@ -51,7 +51,7 @@ func newProcessMonitor(isFirst bool) *processMonitor {
 	m := &processMonitor{isFirst: isFirst, running: map[int]chan struct{}{}, servingExited: make(chan struct{}), allExited: make(chan struct{})}
 	if !isFirst {
 		syscall.CloseOnExec(reportPipeFD)
-		m.reportPipe = os.NewFile(reportPipeFD, "shepherd")
+		m.reportPipe = os.NewFile(reportPipeFD, "report pipe")
 	}
 	return m
 }

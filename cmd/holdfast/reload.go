@@ -483,7 +483,7 @@ func (srv server) adoptionFinished() bool {
 func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
 	r.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
 		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
-		Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
+		Dur("linger_ms", time.Duration(r.cfg.Handover.Linger)).Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(replyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection
 }

@@ -86,7 +86,7 @@ func postAndStream(ctx context.Context, target, path string, out streams) int {
 	}
 	switch err := lines.Err(); {
 	case err != nil:
-		fmt.Fprintf(out.err, "holdfast: the response from %s was interrupted: %v; the running holdfast undoes its temporary changes\n", target, err)
+		fmt.Fprintf(out.err, "holdfast: the response from %s was interrupted: %v; check the result with holdfast status\n", target, err)
 	case resp.StatusCode != http.StatusOK:
 		fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
 	case resp.Trailer.Get(health.OutcomeTrailer) == health.OutcomeFailed:
