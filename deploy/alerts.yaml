@@ -302,7 +302,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A configured Sentinel belongs to another group, or the others do not adopt its newer epoch"
+          summary: "{{ $labels.instance }}: A configured Sentinel belongs to another group, or the others do not adopt its newer configuration"
       - alert: HoldfastSentinelTilt
         expr: holdfast_trouble{id="sentinel-tilt"} > 0
         for: 5m
