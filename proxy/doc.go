@@ -12,7 +12,8 @@
 //     the View before each write.
 //   - Replies are sent in the order of the requests, including replies that holdfast generates.
 //   - Every accepted command is answered by a node, refused, cut (its client was closed), or
-//     still in flight. The counters satisfy accepted = answered + refused + cut + in flight.
+//     still in flight. The counters satisfy accepted + taken over = answered + refused + cut +
+//     in flight + handed over.
 //   - Only connection state that a node has acknowledged is replayed on a new upstream.
 //   - A command is resent only if it is read-only or known not to have been executed.
 //
