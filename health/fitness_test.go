@@ -79,7 +79,7 @@ func TestStandingDuringFailover(t *testing.T) {
 	if v := fx.expectAfter(time.Second, "helpless: Redis master mymaster is unavailable (state doubt): connection refused"); !v.Waits {
 		t.Errorf("at the start of the hold: %+v, want Waits", v)
 	}
-	fx.setState(sentinel.Fenced, "a leader was elected")
+	fx.setState(sentinel.Fenced, "a Sentinel is leading a failover")
 	if v := fx.expectAfter(testGrace-time.Millisecond, "helpless"); !v.Waits {
 		t.Errorf("just before the hold expires: %+v, want Waits", v)
 	}
@@ -107,8 +107,8 @@ func TestStandings(t *testing.T) {
 		"unreached": {func(fx *fitnessFixture) {
 			fx.masterUnreachable = true
 			fx.master().Reached = fx.now.Add(-maxProbeAge)
-			fx.master().LastProbe = "no answer"
-		}, "helpless: Redis master mymaster is unreachable from this node: no answer"},
+			fx.master().LastProbe = "no reply yet"
+		}, "helpless: Redis master mymaster is unreachable from this node: no reply yet"},
 		"suspected": {func(fx *fitnessFixture) { fx.master().Suspected = fx.now.Add(-probeReplyTimeout) }, "helpless: Redis master mymaster is unreachable from this node"},
 		"refused login": {func(fx *fitnessFixture) {
 			fx.master().LoginRefused, fx.master().LastProbe = true, "holdfast's own login is refused"

@@ -45,13 +45,13 @@ func healthyFixture() *fixture {
 	f.sentinel.Masters = []sentinel.MasterStats{{
 		View: sentinel.View{
 			Name: "mymaster", Seq: 9, State: sentinel.Serving, Epoch: 7, Master: node,
-			RunID: "f00d", Proven: true, Reason: "it proves its role", Since: noon.Add(-58900 * time.Millisecond),
+			RunID: "f00d", Proven: true, Reason: "master in the newest Sentinel configuration; reports role:master", Since: noon.Add(-58900 * time.Millisecond),
 		},
 		KnownSentinels: 3, SightedSentinels: 3, NeededSentinels: 2,
 		Replicas:         []sentinel.Replica{{Address: old, Flags: "slave", LinkUp: true, Offset: 100, Lag: 2048, Priority: 100}},
 		AttachedReplicas: 1, LastProof: noon, LastProbe: "role:master",
 		Failovers: []sentinel.Failover{{
-			Number: 3, From: old, To: node, Epoch: 7, Why: "a leader was elected", Began: began, Fenced: began,
+			Number: 3, From: old, To: node, Epoch: 7, Why: "Sentinel 10.0.1.1:26379 is leading a failover (failover-state select_slave)", Began: began, Fenced: began,
 			Selected: began.Add(78 * time.Millisecond), Promoted: began.Add(132 * time.Millisecond),
 			Switched: began.Add(1090 * time.Millisecond), Served: began.Add(1100 * time.Millisecond),
 		}},
@@ -84,7 +84,7 @@ func healthyFixture() *fixture {
 	f.master().Moving.Add(1100 * time.Millisecond)
 	f.routers = []vip.Stats{{
 		Name: "redis", Interface: "eth0", RouterID: 51, Version: 2, Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")},
-		Source: "10.0.0.1", State: vip.Master, Since: noon.Add(-time.Hour), Why: "no other was heard for 3.609s",
+		Source: "10.0.0.1", State: vip.Master, Since: noon.Add(-time.Hour), Why: "took the virtual addresses: no advert from another node for 3.609s",
 		Priority: vip.Priority{Configured: 100, Effective: 150},
 		Peer:     &vip.Peer{Address: netip.MustParseAddr("10.0.0.2"), Priority: 100, Heard: noon.Add(-time.Hour)},
 		Lease:    vip.Lease{Held: true, Lifetime: 2, Refreshed: noon.Add(-400 * time.Millisecond), LatenessMax: 0.0125},

@@ -21,7 +21,8 @@ func TestReadyz(t *testing.T) {
 		want   string // "" for ready
 	}{
 		{"healthy", func(*fixture) {}, ""},
-		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false }, "draining"},
+		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false },
+			"draining: this process is stopping; new clients should connect to another holdfast"},
 		{"listener not bound yet", func(f *fixture) { f.proxy.Listeners[0].Bound = false },
 			"listener 0.0.0.0:6379 is not bound yet"},
 		{"listener cannot bind", func(f *fixture) {
@@ -31,25 +32,25 @@ func TestReadyz(t *testing.T) {
 			"listener 0.0.0.0:6379 is not bound: address already in use"},
 		{"fenced", func(f *fixture) {
 			f.master().View.State = sentinel.Fenced
-			f.master().View.Reason = "a leader was elected"
+			f.master().View.Reason = "a Sentinel is leading a failover"
 		},
-			"master mymaster is not serving (fenced): a leader was elected"},
+			"master mymaster is not serving: a Sentinel is leading a failover"},
 		{"current reason overrides that of the View", func(f *fixture) {
-			f.master().View.State, f.master().View.Reason, f.master().Reason = sentinel.Doubt, "it is gone", "it says that it is a replica"
-		}, "master mymaster is not serving (doubt): it says that it is a replica"},
-		{"master unknown", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
+			f.master().View.State, f.master().View.Reason, f.master().Reason = sentinel.Doubt, "it is gone", "reports role:slave"
+		}, "master mymaster is not serving: reports role:slave"},
+		{"master unknown", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving: its state is \"unknown\""},
 		{"Sentinels unreachable", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
 			}
-			f.sentinel.Sentinels[1].Error = "EOF (does it want TLS? sentinel.tls)"
-			f.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has answered yet"}
-		}, "master mymaster is not serving (unknown): no Sentinel has answered yet; Sentinel 10.0.1.2:26379: EOF (does it want TLS? sentinel.tls)"},
-		{"no client can be attached", func(f *fixture) {
+			f.sentinel.Sentinels[1].Error = "EOF (does the server require TLS? see sentinel.tls)"
+			f.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has replied yet"}
+		}, "master mymaster is not serving: no Sentinel has replied yet; Sentinel 10.0.1.2:26379: EOF (does the server require TLS? see sentinel.tls)"},
+		{"no client can be connected", func(f *fixture) {
 			f.proxy.Masters[0].Trouble, f.proxy.Masters[0].Barred = "10.0.0.1:6379: it is full", true
-		}, "master mymaster: clients cannot be attached: 10.0.0.1:6379: it is full"},
+		}, "master mymaster: holdfast cannot connect clients to it: 10.0.0.1:6379: it is full"},
 		{"two reasons", func(f *fixture) { f.proxy.Listeners[0].Bound = false; f.sentinel.Masters = nil },
-			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving (unknown)"},
+			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving: its state is \"unknown\""},
 		{"Sentinels down, master served", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
@@ -77,7 +78,7 @@ func TestReadyzPerMaster(t *testing.T) {
 	other := f.proxy.Masters[0]
 	other.Name = "other"
 	f.proxy.Masters = append(f.proxy.Masters, other)
-	const otherNotServing = "master other is not serving (unknown)"
+	const otherNotServing = "master other is not serving: its state is \"unknown\""
 	for path, want := range map[string]struct {
 		code int
 		body string
@@ -139,7 +140,7 @@ func TestStatus(t *testing.T) {
 	switch {
 	case !st.Ready, len(st.Troubles) != 0, st.Version != "v1.2.3", st.Proxy.TurnedAway != 2:
 		t.Errorf("unexpected top-level fields: %+v", st)
-	case m.Name != "mymaster", m.State != "serving", m.Epoch != 7, m.Address != "10.0.0.2:6379", m.Reason != "it proves its role":
+	case m.Name != "mymaster", m.State != "serving", m.Epoch != 7, m.Address != "10.0.0.2:6379", m.Reason != "master in the newest Sentinel configuration; reports role:master":
 		t.Errorf("master: %+v", m)
 	case m.Traffic.Accepted != 12345678, m.Traffic.Refused["uncertain"] != 1:
 		t.Errorf("traffic: %+v", m.Traffic)

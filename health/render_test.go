@@ -251,7 +251,7 @@ func TestUnreplicatedWritesAreShown(t *testing.T) {
 		t.Fatal(troubles)
 	}
 	f.proxy.Masters[0].Unconfirmed, f.proxy.Masters[0].Refused["unreplicated"] = 987654, 17
-	checkTextAndPage(t, s.status(), "unconfirmed", "987 654", "writes-unreplicated", "17 writes were refused")
+	checkTextAndPage(t, s.status(), "unconfirmed", "987 654", "writes-unreplicated", "recently refused 17 writes")
 }
 
 func TestProcessAndLossAreShown(t *testing.T) {

@@ -127,7 +127,7 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		verified  bool
 		want      string
 	}{
-		{plain.Addr(), config.ClientTLS{}, false, "does the server require TLS? redis.tls"},
+		{plain.Addr(), config.ClientTLS{}, false, "does the server require TLS? see redis.tls"},
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
 		{ln.Addr().String(), upstreamTLSForCA(t, expiredCA), false, "is valid from"},
 	} {

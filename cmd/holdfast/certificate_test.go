@@ -292,7 +292,7 @@ func TestTrustInACertificateWithoutAUserIsReported(t *testing.T) {
 	if err := h.dial(0).Send("GET", "k"); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.AwaitLog(t.Context(), "grants none to holdfast's certificate"); err != nil {
+	if err := h.AwaitLog(t.Context(), "does not log holdfast in by its certificate"); err != nil {
 		t.Error(err)
 	}
 }

@@ -32,7 +32,7 @@ func TestDemotionIsSaved(t *testing.T) {
 				}
 			} else if err := c.Failover(t.Context()); err != nil {
 				t.Fatal(err)
-			} else if err := h.AwaitLog(t.Context(), "holdfast has made it a replica"); err != nil {
+			} else if err := h.AwaitLog(t.Context(), "holdfast made it a replica"); err != nil {
 				t.Fatal(err)
 			}
 			if conf, err := os.ReadFile(serverConfigFile(t, old)); err != nil || !strings.Contains(string(conf), "replicaof "+strings.Replace(c.Nodes[1].Addr, ":", " ", 1)) {

@@ -77,7 +77,7 @@ func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
 func TestDoctorDetectsOtherServerAtHealthAddress(t *testing.T) {
 	health, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), health, "")
-	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on health.address") {
+	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on "+health+" (health.address)") {
 		t.Error(out)
 	}
 }

@@ -265,7 +265,7 @@ func TestTLSWithAnnouncedNames(t *testing.T) {
 	if out := doctorOutput(t, h.ConfigFile); strings.Contains(out, "x509") || !strings.Contains(out, "[restart-empties]") { // this trouble shows that doctor reached the master
 		t.Errorf("unexpected doctor output:\n%s", out)
 	}
-	if out, err := h.RunCommand(t.Context(), "switchover", c.MasterName(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is a replica of localhost:") {
+	if out, err := h.RunCommand(t.Context(), "switchover", c.MasterName(), "--fence-writers", "--to", "localhost:"+portPart(newMaster.Addr)); err != nil || !strings.Contains(out, "is now a replica of localhost:") {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	dial(1).expect(t, "DEL k", ":1")
@@ -288,7 +288,7 @@ func TestStoppedSentinelsCountOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	out := doctorOutput(t, h.ConfigFile)
-	if !strings.Contains(out, "1 of 3 Sentinels answer, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
+	if !strings.Contains(out, "holdfast reaches 1 of 3 Sentinels, but a failover needs 2") || strings.Count(out, "[sentinel-unheard]") != 2 {
 		t.Errorf("unexpected doctor output:\n%s", out)
 	}
 	var st health.Status

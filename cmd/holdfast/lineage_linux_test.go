@@ -215,11 +215,11 @@ func TestLineageSurvivesReloads(t *testing.T) {
 func TestMasterThatIsDownDuringAReloadIsChecked(t *testing.T) {
 	env := newRestartEnv(t, "require")
 	env.master.Kill()
-	noError(t, env.AwaitLog(t.Context(), "master doubt"))
+	noError(t, env.AwaitLog(t.Context(), "master is down or cannot be trusted"))
 	reloaded := make(chan error, 1)
 	go func() { _, err := env.RunCommand(t.Context(), "reload"); reloaded <- err }()
 	noError(t, env.Await(t.Context(), func() error {
-		if strings.Count(env.Log(), "master verifying") < 2 {
+		if strings.Count(env.Log(), "verifying the master's role") < 2 {
 			return errors.New("the successor has not started verifying the master")
 		}
 		return nil

@@ -75,7 +75,7 @@ func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
 	for _, stage := range []struct {
 		message string
 		n       int // number of earlier occurrences to skip
-	}{{"starting a new process", 0}, {"holdfast is starting", 1}, {"master serving", 1}, {"the new process is serving", 0}, {"handed over clients", 0}, {"took over from", 0}} {
+	}{{"starting a new process", 0}, {"holdfast is starting", 1}, {"master is available", 1}, {"the new process is serving", 0}, {"handed over clients", 0}, {"took over from", 0}} {
 		for _, again := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, again %v", stage.message, again), func(t *testing.T) {
 				p := startProcess(t, c, "")

@@ -310,7 +310,7 @@ func TestReloadWithInvalidConfig(t *testing.T) {
 			return strings.Replace(text, "listeners: [", `listeners: [{address: "`+occupied.Addr().String()+`", master: mymaster}, `, 1)
 		},
 		"refuses holdfast's own login": func(text string) string { return strings.Replace(text, "password: secret", "password: outdated", 1) },
-		"there is no such key":         func(text string) string { return text + "magic: true\n" },
+		"unknown key":                  func(text string) string { return text + "magic: true\n" },
 		"cannot serve master":          func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) },
 	} {
 		p.editConfig(t, func(string) string { return change(string(original)) })

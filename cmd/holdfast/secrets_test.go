@@ -110,7 +110,7 @@ func TestOwnPasswordsAreNotShown(t *testing.T) {
 				s.Handle(login, redistest.Raw(fmt.Sprintf(format, password)))
 			}
 			env := startScriptedEnv(t, s, redistest.NewScriptedNode(t).Addr(), fmt.Sprintf("password: %q", password), "", "hold: {max_wait: 50ms}")
-			if err := env.AwaitLog(t.Context(), "not answering"); err != nil {
+			if err := env.AwaitLog(t.Context(), "cannot poll the Sentinel"); err != nil {
 				t.Fatal(err)
 			}
 			env.awaitBody("/status", s.Addr())

@@ -151,7 +151,7 @@ func TestSwitchover(t *testing.T) {
 			code, output := env.switchover(args...)
 			close(stop)
 			wg.Wait()
-			if code != exitOK || !strings.Contains(output, "commands waited for") || !strings.Contains(output, "0 uncertain") {
+			if code != exitOK || !strings.Contains(output, "commands were held for") || !strings.Contains(output, "0 uncertain") {
 				t.Fatalf("exit code %d, output: %s", code, output)
 			}
 			now, err := env.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != env.oldMaster })
@@ -180,7 +180,7 @@ func TestSwitchoverTo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, output := env.switchover("--to", env.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; these can: ") {
+	if code, output := env.switchover("--to", env.oldMaster.Addr); code != exitFailure || !strings.Contains(output, "is not a replica that can take over; eligible replicas: ") {
 		t.Errorf("--to the master: exit code %d, output: %s", code, output)
 	}
 	if code, output := env.switchover("--to", last.Addr, "--if-local"); code != exitOK || !strings.Contains(output, "serving "+last.Addr) {
@@ -217,7 +217,7 @@ func TestSwitchoverChecks(t *testing.T) {
 				t.Fatal(err)
 			}
 			code, output := env.switchover()
-			if code != exitFailure || !strings.Contains(output, "the replica "+n.Addr+" may be chosen, but") {
+			if code != exitFailure || !strings.Contains(output, "replica "+n.Addr+" could be promoted, but") {
 				t.Errorf("unreachable replica: exit code %d, output: %s", code, output)
 			}
 			if err := n.Thaw(); err != nil {
@@ -230,7 +230,7 @@ func TestSwitchoverChecks(t *testing.T) {
 		t.Errorf("unknown master: exit code %d, output: %s", code, output)
 	}
 	env.wantMasterUnchanged()
-	if len(env.log.matching("master fenced")) != 0 {
+	if len(env.log.matching("master is fenced")) != 0 {
 		t.Errorf("the master was fenced:\n%s", env.log)
 	}
 }
@@ -253,7 +253,7 @@ func (env *switchoverEnv) startBlockedClient() {
 func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	env.startBlockedClient()
-	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "1 clients still wait for answers") {
+	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "clients still waiting for replies: 1\n") {
 		t.Errorf("exit code %d, output: %s", code, output)
 	}
 	env.wantMasterUnchanged()
@@ -271,7 +271,7 @@ func TestSwitchoverInterrupted(t *testing.T) {
 			go func() {
 				code <- run(ctx, []string{"switchover", "mymaster", "-a", env.health, "--fence-writers"}, out, out)
 			}()
-			out.await(t, "covered are all writers")
+			out.await(t, "all writers are fenced")
 			if term {
 				env.signal(t, syscall.SIGTERM)
 				if got := env.awaitExit(t); got != exitOK {
@@ -285,7 +285,7 @@ func TestSwitchoverInterrupted(t *testing.T) {
 				t.Errorf("switchover exited with %d, want 1", got)
 			}
 			if !term {
-				env.log.await(t, "switchover: ", "put back: ")
+				env.log.await(t, "switchover: ", "restored: ")
 				env.log.await(t, `"to":"serving"`, "role:master")
 				env.wantMasterUnchanged()
 			}
@@ -301,7 +301,7 @@ func TestSwitchoverLeavesAForeignFence(t *testing.T) {
 	if _, err := env.oldMaster.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
 		t.Fatal(err)
 	}
-	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+": the fence of another switchover") {
+	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "min-replicas-to-write "+fence+", set by another switchover") {
 		t.Errorf("exit code %d, output: %s", code, output)
 	}
 	if got, err := env.oldMaster.Do(t.Context(), "CONFIG", "GET", "min-replicas-to-write"); err != nil || fmt.Sprint(got) != "[min-replicas-to-write "+fence+"]" {
@@ -317,9 +317,9 @@ func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
 	go func() {
 		done <- run(t.Context(), []string{"switchover", "mymaster", "-a", env.health, "--fence-writers"}, out, out)
 	}()
-	out.await(t, "covered are all writers")
+	out.await(t, "all writers are fenced")
 	_, stdout, stderr := runCLI(t, "reload", "-a", env.health)
-	if !strings.Contains(stdout+stderr, `a switchover of "mymaster" is under way`) && time.Now().Before(abortsAt) {
+	if !strings.Contains(stdout+stderr, `a switchover of "mymaster" is in progress`) && time.Now().Before(abortsAt) {
 		t.Errorf("reload during the switchover: stdout %q, stderr %q", stdout, stderr)
 	}
 	<-done

@@ -12,7 +12,7 @@ import (
 // missingInterfaceConfig has a virtual address on an interface that does not exist.
 const missingInterfaceConfig = validConfig + "vip: [{name: redis, interface: nowhere7, addresses: [192.0.2.100], router_id: 51}]\n"
 
-const missingInterfaceError = "vip redis: interface nowhere7 does not exist; there are lo"
+const missingInterfaceError = "vip redis: interface nowhere7 does not exist; available interfaces: lo"
 
 // A configuration may be checked on a different machine from the one it is for, so a missing
 // interface is only a warning.
