@@ -151,14 +151,14 @@ func (bed *testbed) measureReload(ctx context.Context, e endpoint, method reload
 	return res, err
 }
 
-var successorPIDPattern = regexp.MustCompile(`"pid":(\d+),[^\n]*a successor serves`)
+var successorPIDPattern = regexp.MustCompile(`"pid":(\d+),[^\n]*the new process is serving`)
 
 // reloadHoldfast sends SIGHUP and waits until the new process has taken over all clients.
 func reloadHoldfast(ctx context.Context, _ *testbed, i *instance, _ int) (newPID int, err error) {
 	if err := syscall.Kill(i.proc.Pid(), syscall.SIGHUP); err != nil {
 		return 0, err
 	}
-	err = i.proc.AwaitLog(ctx, "took over from the previous process")
+	err = i.proc.AwaitLog(ctx, "took over from the old process")
 	if m := successorPIDPattern.FindStringSubmatch(i.proc.Log()); m != nil {
 		newPID, _ = strconv.Atoi(m[1])
 	}

@@ -283,7 +283,7 @@ func TestExampleConfigsAreValid(t *testing.T) {
 		installExample(env, example, dir+"holdfast.yaml", "/etc/holdfast/", dir)
 		env.must(os.WriteFile(dir+"redis-password", []byte(password), 0o600))
 		out, err := exec.Command(rig.Binary(t), "check", "-c", dir+"holdfast.yaml").CombinedOutput()
-		if err != nil || !strings.Contains(string(out), "is fine") {
+		if err != nil || !strings.Contains(string(out), "is valid") {
 			t.Errorf("%s: %v: %s", example, err, out)
 		}
 	}

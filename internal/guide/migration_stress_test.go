@@ -62,7 +62,7 @@ func TestMigrationRoundTrips(t *testing.T) {
 					load.awaitProgress()
 					for range rounds {
 						for _, from := range []*machine{n1, n2} {
-							from.yield(fmt.Sprintf("has the addresses and %d clients", size))
+							from.yield(fmt.Sprintf("now owns the addresses; %d clients migrated", size))
 							longest = max(longest, load.awaitProgress())
 						}
 					}
@@ -93,7 +93,7 @@ func TestTargetKilledDuringMigration(t *testing.T) {
 		kill(&n2.holdfast)
 		<-yield.Done()
 		env.owners.Await(t, "n1")
-		if strings.Contains(yield.Output(), "another move") {
+		if strings.Contains(yield.Output(), "another migration") {
 			t.Errorf("the node sent the migration request to itself: %s", yield.Output())
 		}
 		survivors := load.awaitProgressOrClose()

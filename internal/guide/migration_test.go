@@ -190,7 +190,7 @@ func TestClientsMigrateWithAddress(t *testing.T) {
 	load.awaitProgress()
 	start := time.Now()
 	for _, from := range []*machine{n1, n2, n1, n2} {
-		from.yield("has the addresses and 202 clients, which waited for")
+		from.yield("now owns the addresses; 202 clients migrated in")
 		t.Logf("yield on %s: highest latency of %d clients: %v", from.Name, len(load.counters), load.awaitProgress())
 	}
 	n1.holdfast.Stop(t)
@@ -323,7 +323,7 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	} {
 		load.awaitProgress()
 		n2.startFakePeer(failure.messages...)
-		n1.Start(t, exec.Command(env.binary, "yield")).AwaitOutput(t, "the request was not completed")
+		n1.Start(t, exec.Command(env.binary, "yield")).AwaitOutput(t, "cannot yield")
 		t.Logf("%s: highest latency %v", failure.name, load.awaitProgress())
 	}
 	env.owners.Await(t, "n1")
@@ -336,7 +336,7 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 	env.await("the target is told to resume the clients", func() error { // retried: the node may be too busy to answer in time
 		n2.startFakePeer(ready, `{}`)
 		out, err := n1.runYield()
-		if err == nil || !strings.Contains(out, "no longer answers") {
+		if err == nil || !strings.Contains(out, "stopped responding after it was told to resume") {
 			return fmt.Errorf("holdfast yield returned %q, %v", out, err)
 		}
 		return nil
@@ -363,11 +363,11 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	env.must(err)
 	greeting := fmt.Sprintf(`{"Speech": 1, "Form": %d, "Addresses": ["10.78.0.100"], "Serves": {"6379": "mymaster"}}`, proxy.SnapshotVersion)
 	for message, want := range map[string]string{
-		`{}`:                           "speaks version",
-		greeting + ` [{}]`:             "there is no connection",
+		`{}`:                           "uses migration protocol version",
+		greeting + ` [{}]`:             "invalid addresses for a TCP connection",
 		greeting + ` nonsense`:         `"Room"`,
 		greeting + ` []`:               "{}\n",
-		`{"Addresses": ["10.0.0.1"]} `: "speaks version",
+		`{"Addresses": ["10.0.0.1"]} `: "uses migration protocol version",
 	} {
 		env.await("the reply contains "+want, func() error {
 			conn, err := n1.DialContext(t.Context(), "tcp", "10.78.0.12:9122")
@@ -396,6 +396,6 @@ func TestAddressStaysWhenMigrationSourceFails(t *testing.T) {
 	}
 	load.awaitProgress()
 	env.checkAddressMoves(start, 0)
-	n1.yield("has the addresses and 10 clients")
+	n1.yield("now owns the addresses; 10 clients migrated")
 	load.awaitProgress()
 }

@@ -66,7 +66,7 @@ func TestMinorityReleasesAddress(t *testing.T) {
 		return err
 	})
 	t.Logf("n1 released the address after %v: %s", st.Since.Sub(start).Round(time.Millisecond), st.Why)
-	if !strings.Contains(st.Why, "Sentinels answer") {
+	if !strings.Contains(st.Why, "too few Sentinels") {
 		t.Errorf("reason for the release = %s, want the loss of the Sentinel majority", st.Why)
 	}
 	master := env.awaitMaster(n2, n3)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"os/exec"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -156,9 +157,10 @@ func TestOwnerCutOffFromMaster(t *testing.T) {
 	env.owners.Await(t, "n2")
 	env.app.awaitProgress()
 	t.Logf("application outage: %v", env.app.longestOutage(blockedAt))
+	masterLost := regexp.MustCompile(`master mymaster is (unavailable|unreachable)`)
 	env.await("n1 reports the reason", func() error {
 		st, err := n1.status()
-		if r := st.Routers; err == nil && (r[0].State != vip.Backup || !strings.Contains(r[0].Shortcoming, "master mymaster is not ")) {
+		if r := st.Routers; err == nil && (r[0].State != vip.Backup || !masterLost.MatchString(r[0].Shortcoming)) {
 			err = fmt.Errorf("router state is %s: %s", r[0].State, r[0].Shortcoming)
 		}
 		return err
@@ -179,7 +181,7 @@ func TestAddressStaysWhenNoNodeCanServe(t *testing.T) {
 	for _, m := range []*machine{n1, n2} {
 		env.await(m.Name+" reports the reason", func() error {
 			st, err := m.status()
-			if r := st.Routers; err == nil && (r[0].Standing != vip.Helpless || !strings.Contains(r[0].Shortcoming, "master mymaster is not served")) {
+			if r := st.Routers; err == nil && (r[0].Standing != vip.Helpless || !strings.Contains(r[0].Shortcoming, "master mymaster is unavailable")) {
 				err = fmt.Errorf("router standing is %s: %s", r[0].Standing, r[0].Shortcoming)
 			}
 			return err
@@ -240,11 +242,11 @@ func TestVirtualAddressTroubles(t *testing.T) {
 		RouterID: 51, Priority: 50, AdvertInterval: time.Second, Version: 2, Source: witness.Addr,
 		Peers: []netip.Addr{n1.Addr, n2.Addr}, Addresses: []netip.Addr{defaultVIP},
 	})
-	n1.awaitTrouble("vip-rejected", "since the start")
+	n1.awaitTrouble("vip-rejected", "since it started")
 
 	env.must(n1.RunIP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // like a firewall
 	n1.awaitTrouble("vip-failure", "send")
 	kill(&n1.redis)
 	kill(&n2.redis)
-	n2.awaitTrouble("vip-unfit", "master mymaster is not served")
+	n2.awaitTrouble("vip-unfit", "master mymaster is unavailable")
 }
