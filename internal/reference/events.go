@@ -36,7 +36,10 @@ func writeEvents(out *bytes.Buffer, source source) {
 	})
 	out.WriteString("\n## Log events\n\nEach event is one log line with `level`, `time`, `message` and the keys listed below. An ellipsis marks variable text. ")
 	out.WriteString("Events from `sentinel` also have a `master` or `sentinel` key. Events from `vip` also have `vip`, `interface` and `router_id`. ")
+	out.WriteString("Two kinds of events have no fixed text and are not in the table: a trouble, with the keys `trouble` and `since`, ")
+	out.WriteString("and a change of the VRRP state, with `state`, `priority` and `addresses`. ")
 	out.WriteString("`not_logged` is the number of similar events suppressed since the last one was logged. ")
+	out.WriteString("Durations are in milliseconds, under keys that end in `_ms`; `after`, `longest_wait`, `took_s` and `unserved_s` are deprecated copies in other units. ")
 	out.WriteString("`why` is deprecated and has the same value as `reason`.\n\n| package | level | message | keys |\n|---|---|---|---|\n")
 	for _, e := range all {
 		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", e.pkg, strings.Join(e.levels, ", "), tableCell(e.message), codeList(e.keys))
@@ -45,6 +48,7 @@ func writeEvents(out *bytes.Buffer, source source) {
 
 // findEvents returns the events that a function logs, or passes to its caller to log.
 func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
+	durationKeys := map[ast.Expr][]string{} // by the queueLog call that setDuration is chained to
 	ast.Inspect(f.Body, func(n ast.Node) bool {
 		call, ok := n.(*ast.CallExpr)
 		if !ok {
@@ -53,6 +57,8 @@ func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 		receiver, method := methodCall(call)
 		e := logEvent{pkg: pkg}
 		switch {
+		case method == "setDuration" && len(call.Args) == 2: // visited before its receiver
+			durationKeys[receiver] = []string{stringLiteral(call.Args[0])}
 		case method == "Msg" && len(call.Args) == 1:
 			e.message = messageTemplate(call.Args[0])
 			e.addFromChain(receiver)
@@ -60,8 +66,10 @@ func findEvents(pkg string, f *ast.FuncDecl) (all []logEvent) {
 				e.addFromAssignments(f, name.Name)
 			}
 		case method == "queueLog" && len(call.Args) > 2 && stringLiteral(call.Args[1]) != "": // logged by sentinel's state machine
-			e.message = messageTemplate(call.Args[2])
+			e.message, e.keys = messageTemplate(call.Args[2]), durationKeys[call]
 			e.levels = []string{map[string]string{"levelWarn": "warn", "levelInfo": "info"}[fmt.Sprint(call.Args[0])]}
+		case method == "warnRateLimited" && len(call.Args) == 2: // logged by the migrator
+			e.message, e.levels, e.keys = messageTemplate(call.Args[1]), []string{"warn"}, []string{"address", "reason"}
 		case method == "raiseAlarm" && len(call.Args) == 2: // logged by vip's state machine
 			e.message, e.levels = messageTemplate(call.Args[1]), []string{"error"}
 		}
