@@ -65,6 +65,9 @@ func (g *Group) BarSwitchovers() (allow func(), err error) { return g.BlockSwitc
 // Deprecated: use [Tracker.VerifiedSince].
 func (t *Tracker) Affirmed(v *View, after time.Time) bool { return t.VerifiedSince(v, after) }
 
+// Deprecated: use [ReplicaSelector.VerifiedSince].
+func (s *ReplicaSelector) Affirmed(v *View, after time.Time) bool { return s.VerifiedSince(v, after) }
+
 // Deprecated: use [View.AttachedReplicas].
 func (v *View) Attached() int { return v.AttachedReplicas() }
 

@@ -122,7 +122,7 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 
 // A successful probe of the next replica must not verify the previous one. The proxy would conclude
 // that the previous replica closed a connection on purpose.
-func TestAffirmedAppliesOnlyToProbedReplica(t *testing.T) {
+func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 	var s *ReplicaSelector
 	probe := func(_ context.Context, addr string) probeResult {
 		if addr == s.View().Master {
