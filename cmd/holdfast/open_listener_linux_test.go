@@ -17,7 +17,7 @@ func TestOpenListenerIsReported(t *testing.T) {
 	c := startCluster(t, redistest.Options{Namespaces: true})
 	h := rig.New(t, rig.Options{Host: c.Endpoint(),
 		Config: fmt.Sprintf("sentinel: {addresses: [%q]}\nlisteners: [{address: '0.0.0.0:6379', master: %s}]", c.SentinelAddrs()[0], c.MasterName())})
-	const want = "0.0.0.0:6379 is reachable from the network on all addresses, IPv4 and IPv6, and requires no login"
+	const want = "0.0.0.0:6379 is reachable from the network (all addresses, IPv4 and IPv6) and requires no login"
 	if err := h.Await(t.Context(), func() error {
 		out, err := h.RunCommand(t.Context(), "status") // fails unless holdfast is ready
 		if err == nil && !strings.Contains(out, want) {
