@@ -8,7 +8,8 @@ import (
 // checkProcess reports troubles of the holdfast process itself.
 func (s Snapshot) checkProcess(l *troubleList) {
 	if s.Proxy.Draining {
-		l.add("draining", "", "", "draining: this process is stopping; new clients should connect to another holdfast").markUnready()
+		// The text is the body of /readyz, which scripts may compare.
+		l.add("draining", "", "", "draining").markUnready()
 	}
 	if s.ReloadFault != "" {
 		l.add("reload-failed", "", "", "the last reload failed, and the old process is still serving with its configuration: %s", s.ReloadFault)

@@ -66,7 +66,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	}
 	switch {
 	case !v.Serving():
-		trouble := l.add("master-unserved", v.Name, "", "master %s is not serving: %s", v.Name, cmp.Or(reason, fmt.Sprintf("its state is %q", v.State)))
+		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(fmt.Sprintf("master %s is not serving (%s): %s", v.Name, v.State, reason), ": "))
 		trouble.Since, trouble.Unready = m.Unserved, true
 	case m.LoginRefused:
 		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (the file needs no reload)", v.Name, strings.TrimSuffix(m.LastProbe, "."))

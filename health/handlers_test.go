@@ -21,8 +21,7 @@ func TestReadyz(t *testing.T) {
 		want   string // "" for ready
 	}{
 		{"healthy", func(*fixture) {}, ""},
-		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false },
-			"draining: this process is stopping; new clients should connect to another holdfast"},
+		{"draining", func(f *fixture) { f.proxy.Draining = true; f.proxy.Listeners[0].Bound = false }, "draining"},
 		{"listener not bound yet", func(f *fixture) { f.proxy.Listeners[0].Bound = false },
 			"listener 0.0.0.0:6379 is not bound yet"},
 		{"listener cannot bind", func(f *fixture) {
@@ -34,23 +33,23 @@ func TestReadyz(t *testing.T) {
 			f.master().View.State = sentinel.Fenced
 			f.master().View.Reason = "a Sentinel is leading a failover"
 		},
-			"master mymaster is not serving: a Sentinel is leading a failover"},
+			"master mymaster is not serving (fenced): a Sentinel is leading a failover"},
 		{"current reason overrides that of the View", func(f *fixture) {
 			f.master().View.State, f.master().View.Reason, f.master().Reason = sentinel.Doubt, "it is gone", "reports role:slave"
-		}, "master mymaster is not serving: reports role:slave"},
-		{"master unknown", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving: its state is \"unknown\""},
+		}, "master mymaster is not serving (doubt): reports role:slave"},
+		{"master unknown", func(f *fixture) { f.sentinel.Masters = nil }, "master mymaster is not serving (unknown)"},
 		{"Sentinels unreachable", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
 			}
 			f.sentinel.Sentinels[1].Error = "EOF (does the server require TLS? see sentinel.tls)"
 			f.master().View = sentinel.View{Name: "mymaster", Reason: "no Sentinel has replied yet"}
-		}, "master mymaster is not serving: no Sentinel has replied yet; Sentinel 10.0.1.2:26379: EOF (does the server require TLS? see sentinel.tls)"},
+		}, "master mymaster is not serving (unknown): no Sentinel has replied yet; Sentinel 10.0.1.2:26379: EOF (does the server require TLS? see sentinel.tls)"},
 		{"no client can be connected", func(f *fixture) {
 			f.proxy.Masters[0].Trouble, f.proxy.Masters[0].Barred = "10.0.0.1:6379: it is full", true
 		}, "master mymaster: holdfast cannot connect clients to it: 10.0.0.1:6379: it is full"},
 		{"two reasons", func(f *fixture) { f.proxy.Listeners[0].Bound = false; f.sentinel.Masters = nil },
-			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving: its state is \"unknown\""},
+			"listener 0.0.0.0:6379 is not bound yet\nmaster mymaster is not serving (unknown)"},
 		{"Sentinels down, master served", func(f *fixture) {
 			for i := range f.sentinel.Sentinels {
 				f.sentinel.Sentinels[i].Connected = false
@@ -78,7 +77,7 @@ func TestReadyzPerMaster(t *testing.T) {
 	other := f.proxy.Masters[0]
 	other.Name = "other"
 	f.proxy.Masters = append(f.proxy.Masters, other)
-	const otherNotServing = "master other is not serving: its state is \"unknown\""
+	const otherNotServing = "master other is not serving (unknown)"
 	for path, want := range map[string]struct {
 		code int
 		body string

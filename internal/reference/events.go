@@ -39,7 +39,7 @@ func writeEvents(out *bytes.Buffer, source source) {
 	out.WriteString("Two kinds of events have no fixed text and are not in the table: a trouble, with the keys `trouble` and `since`, ")
 	out.WriteString("and a change of the VRRP state, with `state`, `priority` and `addresses`. ")
 	out.WriteString("`not_logged` is the number of similar events suppressed since the last one was logged. ")
-	out.WriteString("Durations are in milliseconds, under keys that end in `_ms`; `after`, `longest_wait`, `took_s` and `unserved_s` are deprecated copies in other units. ")
+	out.WriteString("Durations are in milliseconds, under keys that end in `_ms`; `after`, `at_most`, `longest_wait`, `within`, `took_s` and `unserved_s` are deprecated copies in other units. ")
 	out.WriteString("`why` is deprecated and has the same value as `reason`.\n\n| package | level | message | keys |\n|---|---|---|---|\n")
 	for _, e := range all {
 		fmt.Fprintf(out, "| `%s` | %s | %s | %s |\n", e.pkg, strings.Join(e.levels, ", "), tableCell(e.message), codeList(e.keys))
