@@ -200,7 +200,7 @@ func (p *Proxy) Run(ctx context.Context) {
 	}
 	<-ctx.Done()
 	p.draining.Store(true)
-	p.log.Info().Int64("clients", p.clients.Load()).Str("within", p.drainTimeout.String()).Msg("draining")
+	p.log.Info().Int64("clients", p.clients.Load()).Dur("timeout_ms", p.drainTimeout).Str("within", p.drainTimeout.String()).Msg("draining")
 	deadline := time.Now().Add(p.drainTimeout)
 	if p.acceptCtx.Err() == nil { // otherwise the new process is already accepting
 		p.drainBusyClients(deadline)
