@@ -122,7 +122,7 @@ type Server struct {
 	routes         http.Handler
 	limiter        connLimiter
 	troubleHistory doctor.History
-	history        history
+	statsHistory   history
 
 	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
 
@@ -167,7 +167,7 @@ func (s *Server) Run(ctx context.Context) {
 	defer s.actions.Wait()
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	wg.Go(func() { s.history.run(ctx, s.sources.Proxy) })
+	wg.Go(func() { s.statsHistory.run(ctx, s.sources.Proxy) })
 	var logLimit loglimit.Limit
 	for first := true; ; first = false {
 		err := s.listenAndServe(ctx)

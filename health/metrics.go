@@ -171,7 +171,7 @@ func boolToFloat(b bool) float64 {
 
 func (out metricSink) listeners(st proxy.Stats) {
 	out.gauge("draining", "1 if the process is draining.", boolToFloat(st.Draining))
-	out.gauge("upstreams", "Open connections to Redis nodes, masters and replicas.", float64(st.Upstreams))
+	out.gauge("upstreams", "Open connections to Redis nodes (masters and replicas).", float64(st.Upstreams))
 	out.gauge("shared_upstreams", "Open connections to Redis nodes that are shared by many clients.", float64(st.Shared))
 	out.counter("connections_total", "Client connections accepted.", st.Connections)
 	out.counter("connections_turned_away_total", "Client connections rejected because limits.max_clients or the open file limit was reached.", st.TurnedAway)
@@ -199,7 +199,7 @@ func (out metricSink) listeners(st proxy.Stats) {
 
 func (out metricSink) certificate(expires time.Time, loadErr string, labels ...string) {
 	if !expires.IsZero() {
-		out.gauge("tls_certificate_expiry_timestamp_seconds", "Unix time when a certificate expires: a listener's, or the client certificate for Redis or Sentinel named by the key label.", unixSeconds(expires), labels...)
+		out.gauge("tls_certificate_expiry_timestamp_seconds", "Unix time when a certificate expires. For a client certificate, the key label is its configuration key.", unixSeconds(expires), labels...)
 	}
 	out.gauge("tls_certificate_faulty", "1 if a renewed certificate cannot be loaded and the previous one is still in use.", boolToFloat(loadErr != ""), labels...)
 }

@@ -40,7 +40,7 @@ type pageData struct {
 }
 
 func (s *Server) pageData() pageData {
-	return pageData{Status: s.status(), Plots: s.history.plots(), Script: liveScript}
+	return pageData{Status: s.status(), Plots: s.statsHistory.plots(), Script: liveScript}
 }
 
 // page renders the HTML status page, which shows whether holdfast is healthy and, if not, why. It

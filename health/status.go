@@ -108,7 +108,7 @@ func (s *Server) status() *Status {
 	st.Certificates, st.Reload = nonNil(sentinelStats.Certificates), s.sources.reload()
 	for i, traffic := range proxyStats.Masters {
 		m := masterStatus(sentinelStats, withDeprecatedHolds(traffic))
-		m.Latency = s.history.latency(i)
+		m.Latency = s.statsHistory.latency(i)
 		st.Masters = append(st.Masters, m)
 	}
 	for i, sn := range st.Sentinels {

@@ -91,9 +91,9 @@ func (c *conn) doPubSub() error {
 	err := c.withSecondConn(func(second *conn) error {
 		var steps []step
 		for range 1 + c.rng.IntN(10) {
-			token := c.payload(c.randomSize(2 << 10))
-			sent = append(sent, channel+" "+token)
-			steps = append(steps, step{request: request("PUBLISH", channel, token), want: integer(1), dependsOnData: true, match: func(f string) bool {
+			payload := c.payload(c.randomSize(2 << 10))
+			sent = append(sent, channel+" "+payload)
+			steps = append(steps, step{request: request("PUBLISH", channel, payload), want: integer(1), dependsOnData: true, match: func(f string) bool {
 				return f == integer(1) || !c.run.noFaultSince(since) && f == integer(0)
 			}})
 		}
@@ -106,8 +106,8 @@ func (c *conn) doPubSub() error {
 	if c.proto == 3 {
 		steps = c.randomPipeline(c.rng.IntN(3))
 	} else if c.chance(50) {
-		token := c.token()
-		steps = append(steps, expect(array(bulk("pong"), bulk(token)), "PING", token))
+		payload := c.token()
+		steps = append(steps, expect(array(bulk("pong"), bulk(payload)), "PING", payload))
 	}
 	steps = append(steps, expect(c.subscriptionReply("unsubscribe", channel, 0), "UNSUBSCRIBE", channel))
 	if err := c.roundTrip(steps...); err != nil {

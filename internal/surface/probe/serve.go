@@ -15,7 +15,7 @@ import (
 // serve runs the health server on populated snapshots. This exposes the metrics and fields that a
 // real process has only after a failover, with TLS or with a virtual address.
 func serve(address string) {
-	//lint:ignore SA1019 This program is also compiled against releases that have only the old name.
+	// This program is also compiled against releases that have only the old name.
 	var sources health.Below
 	fill(reflect.ValueOf(&sources).Elem())
 	health.New(address, health.Build{}, sources, zerolog.New(os.Stderr)).Run(context.Background())
