@@ -99,7 +99,7 @@ func (r *instance) connect(address string) func(command string) (reply <-chan st
 }
 
 // The Sentinels are reconfigured to monitor a Redis with unrelated data.
-func TestLineageBroken(t *testing.T) {
+func TestUnrelatedMasterIsReportedAsLineageBroken(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).startHoldfast()
 	other := redistest.New(t, redistest.Options{}).Nodes

@@ -78,7 +78,7 @@ func (d *deployment) waitForTroubles(wants ...string) {
 }
 
 // A healthy deployment has no troubles.
-func TestHealthyDeployment(t *testing.T) {
+func TestHealthyDeploymentHasNoTroubles(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other", Args: []string{"--appendonly", "yes"}})
 	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) > 0 {
@@ -91,7 +91,7 @@ func TestHealthyDeployment(t *testing.T) {
 }
 
 // Configuration errors that have no effect until the master dies are reported.
-func TestLatentMisconfiguration(t *testing.T) {
+func TestLatentMisconfigurationIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{
 		Replicas: 2, Sentinels: 3, Quorum: 3, DownAfter: 30 * time.Second,
@@ -129,9 +129,9 @@ func externalIP(t *testing.T) string {
 	return ""
 }
 
-// TestTwoSentinels covers two Sentinels with different quorums, a dead replica, and Sentinels that
+// TestSentinelMisconfigurationIsReported covers two Sentinels with different quorums, a dead replica, and Sentinels that
 // announce holdfast itself as the master.
-func TestTwoSentinels(t *testing.T) {
+func TestSentinelMisconfigurationIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 2})
 	d.Nodes[2].Kill()
@@ -156,7 +156,7 @@ func TestTwoSentinels(t *testing.T) {
 }
 
 // Passwords that were changed on only some servers are reported.
-func TestStalePasswords(t *testing.T) {
+func TestStalePasswordsAreReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other"})
 	d.do(d.Nodes[1:2], "CONFIG", "SET", "masterauth", "wrong")
@@ -171,7 +171,7 @@ func TestStalePasswords(t *testing.T) {
 }
 
 // Nodes that work in their current roles but could not swap them are reported.
-func TestMismatchedNodeSettings(t *testing.T) {
+func TestMismatchedNodeSettingsAreReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", Args: []string{"--appendonly", "yes"}})
 	d.do(d.Nodes[:1], "ACL", "SETUSER", "app", "on", ">word", "+@all", "~*")
@@ -204,7 +204,7 @@ func TestMismatchedNodeSettings(t *testing.T) {
 }
 
 // A failed save is reported even though the master still accepts writes.
-func TestSaveFails(t *testing.T) {
+func TestFailedSaveIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--stop-writes-on-bgsave-error", "no"}})
 	dirReply, err := d.Nodes[0].Do(t.Context(), "CONFIG", "GET", "dir")
@@ -220,7 +220,7 @@ func TestSaveFails(t *testing.T) {
 }
 
 // holdfast reaches the Sentinels, but they announce a port on which they cannot reach each other.
-func TestSentinelsAnnounceWrongPort(t *testing.T) {
+func TestWrongSentinelAnnouncePortIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
 	d.do(d.Sentinels, "SENTINEL", "CONFIG", "SET", "announce-port", "1")
@@ -228,7 +228,7 @@ func TestSentinelsAnnounceWrongPort(t *testing.T) {
 }
 
 // The Sentinels can monitor the nodes but cannot promote them.
-func TestForbiddenPromotion(t *testing.T) {
+func TestForbiddenPromotionIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", "SLAVEOF", "HIDDEN"}})
 	d.waitForTroubles("promotion-forbidden SLAVEOF")
@@ -241,7 +241,7 @@ func TestForbiddenPromotion(t *testing.T) {
 
 // Another program uses the listener's port, one Sentinel belongs to another cluster, and one has a
 // copied sentinel.conf.
-func TestPortInUseAndForeignSentinels(t *testing.T) {
+func TestPortInUseAndForeignSentinelsAreReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
 	id, err := d.Sentinels[0].Do(t.Context(), "SENTINEL", "MYID")

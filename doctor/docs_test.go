@@ -94,7 +94,7 @@ func alertingIDs() []ID {
 }
 
 // Every warning or critical trouble has an alert, and promtool confirms that it fires.
-func TestAlerts(t *testing.T) {
+func TestAlertsAreUpToDateAndFire(t *testing.T) {
 	const path = "../deploy/alerts.yaml"
 	documented, want := readDocSections(t), alertsHeader
 	for _, id := range alertingIDs() {

@@ -45,7 +45,7 @@ func TestHistoryLogsTroubles(t *testing.T) {
 }
 
 // Neither a counter's initial value nor an old increase counts as recent.
-func TestRecentIncrease(t *testing.T) {
+func TestRecentIncreaseIgnoresBaselineAndOldGrowth(t *testing.T) {
 	var h History
 	began := time.Now()
 	for _, step := range []struct {

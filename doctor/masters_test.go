@@ -75,7 +75,7 @@ func TestAcknowledgeTroubles(t *testing.T) {
 }
 
 // A node whose announced address has changed stays in the Sentinels' list under the old one.
-func TestReplicaListedTwice(t *testing.T) {
+func TestReplicaListedTwiceIsReported(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1", RunID: "1"},
 		Replicas: []sentinel.Replica{{Address: "b:1", RunID: "2", LinkUp: true}, {Address: "old-b:1", RunID: "2"}, {Address: "old-a:1", RunID: "1"}, {Address: "c:1", RunID: "3"}},
@@ -92,7 +92,7 @@ func TestReplicaListedTwice(t *testing.T) {
 }
 
 // After a failover, a replica with fewer databases would reject clients that selected a higher one.
-func TestReplicaWithFewerDatabases(t *testing.T) {
+func TestReplicaWithFewerDatabasesIsReported(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
 		Replicas: []sentinel.Replica{{Address: "b:1", LinkUp: true, Priority: 100}, {Address: "c:1", LinkUp: true, Priority: 100}, {Address: "d:1", LinkUp: true}},
@@ -113,7 +113,7 @@ func TestReplicaWithFewerDatabases(t *testing.T) {
 
 // If a replica is running but the Sentinels cannot reach it, the advice is to check its announced
 // address, not to start it.
-func TestReplicaUnreachableFromSentinels(t *testing.T) {
+func TestReplicaDownAdviceDependsOnReplicationLink(t *testing.T) {
 	s := Snapshot{Sentinel: sentinel.Stats{Masters: []sentinel.MasterStats{{
 		View:     sentinel.View{Name: "mymaster", State: sentinel.Serving, Master: "a:1"},
 		Replicas: []sentinel.Replica{{Address: "b:1", Flags: "s_down,slave", LinkUp: true, Sync: "online"}, {Address: "c:1", Flags: "s_down,slave"}},
@@ -145,7 +145,7 @@ func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 
 // A replica with replica-announced no acknowledges writes like any other, but its priority is
 // unknown.
-func TestUnannouncedReplicas(t *testing.T) {
+func TestUnannouncedReplicasCountForAcknowledge(t *testing.T) {
 	for _, c := range []struct {
 		acknowledge      config.Replicas
 		listed, attached int
@@ -172,7 +172,7 @@ func TestUnannouncedReplicas(t *testing.T) {
 
 // A master that no Sentinel monitors is reported once. If some Sentinel monitors it, each of the
 // others is reported.
-func TestUnmonitoredMaster(t *testing.T) {
+func TestUnmonitoredMasterIsReported(t *testing.T) {
 	for _, c := range []struct {
 		known []bool   // by Sentinel
 		want  []string // the start of each sentinel-no-master text
@@ -196,7 +196,7 @@ func TestUnmonitoredMaster(t *testing.T) {
 	}
 }
 
-func TestCountOf(t *testing.T) {
+func TestCountOfPluralizes(t *testing.T) {
 	got := []string{countOf(0, "replica"), countOf(1, "replica"), countOf(1, "reply"), countOf(2, "reply")}
 	if want := []string{"0 replicas", "1 replica", "1 reply", "2 replies"}; !slices.Equal(got, want) {
 		t.Errorf("countOf = %q, want %q", got, want)

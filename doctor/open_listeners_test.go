@@ -19,8 +19,8 @@ func openListenerText(troubles []Trouble) string {
 	return ""
 }
 
-func TestWhichListenersAreOpen(t *testing.T) {
-	const network = "192.0.2.1:6379"
+func TestReachableListenerWithoutLoginIsReported(t *testing.T) {
+	const networkAddr = "192.0.2.1:6379"
 	serverTLS := config.ServerTLS{CertFile: "c", KeyFile: "k"}
 	mutualTLS := config.ServerTLS{CertFile: "c", KeyFile: "k", ClientCAFile: "a"}
 	for name, tc := range map[string]struct {
@@ -30,18 +30,18 @@ func TestWhichListenersAreOpen(t *testing.T) {
 		want     string // empty if no trouble is expected
 	}{
 		"wildcard":                        {"[::]:6379", config.Listener{}, "master", "IPv4 and IPv6"},
-		"one address":                     {network, config.Listener{}, "master", "default user of master"},
+		"one address":                     {networkAddr, config.Listener{}, "master", "default user of master"},
 		"link-local":                      {"[fe80::1%eth0]:6379", config.Listener{}, "master", "default user"},
-		"tunnel":                          {network, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
-		"TLS without client certificates": {network, config.Listener{TLS: serverTLS}, "master", "default user"},
-		"trust":                           {network, config.Listener{Trust: true}, "", "trust: true"},
-		"replica":                         {network, config.Listener{Role: config.RoleReplica}, "replica", "default user of replica"},
-		"replica with a password":         {network, config.Listener{Role: config.RoleReplica}, "master", ""},
-		"master with a password":          {network, config.Listener{}, "replica", ""},
+		"tunnel":                          {networkAddr, config.Listener{Mode: config.Tunnel}, "master", "set a password in Redis,"},
+		"TLS without client certificates": {networkAddr, config.Listener{TLS: serverTLS}, "master", "default user"},
+		"trust":                           {networkAddr, config.Listener{Trust: true}, "", "trust: true"},
+		"replica":                         {networkAddr, config.Listener{Role: config.RoleReplica}, "replica", "default user of replica"},
+		"replica with a password":         {networkAddr, config.Listener{Role: config.RoleReplica}, "master", ""},
+		"master with a password":          {networkAddr, config.Listener{}, "replica", ""},
 		"loopback":                        {"127.0.0.2:6379", config.Listener{Trust: true}, "master", ""},
 		"IPv6 loopback":                   {"[::1]:6379", config.Listener{}, "master", ""},
-		"listener with a password":        {network, config.Listener{Password: "p"}, "master", ""},
-		"trust, client certificate":       {network, config.Listener{Trust: true, TLS: mutualTLS}, "master", ""},
+		"listener with a password":        {networkAddr, config.Listener{Password: "p"}, "master", ""},
+		"trust, client certificate":       {networkAddr, config.Listener{Trust: true, TLS: mutualTLS}, "master", ""},
 	} {
 		tc.listener.Master = "m"
 		s := Snapshot{
@@ -57,7 +57,7 @@ func TestWhichListenersAreOpen(t *testing.T) {
 }
 
 // Examine is called with running set, so it does not bind the listener addresses.
-func TestOpenListenerWithRealNodes(t *testing.T) {
+func TestOpenListenerTroubleReflectsNodeSettings(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: settleTime * 20, Args: []string{"--enable-debug-command", "local"}})
 	check := func(situation string, wants ...string) string {

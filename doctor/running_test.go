@@ -78,7 +78,7 @@ func (r *instance) waitForTrouble(id ID, substr string) (found Trouble) {
 
 // When the master dies and no replica can be promoted, the troubles explain why there is no
 // failover. The start time of the outage stays the same across failover attempts.
-func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
+func TestOutageWithoutPromotableReplicaIsExplained(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3, FailoverTimeout: time.Second, Args: []string{"--replica-priority", "0"}}).startHoldfast()
 	r.waitForTrouble("promotion-impossible", "replica-priority 0")
@@ -86,8 +86,8 @@ func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 	r.Nodes[0].Kill()
 	first := r.waitForTrouble("master-unserved", r.Nodes[0].Addr)
 	r.waitForTrouble("failover-abandoned", "because no replica is eligible")
-	if now := r.waitForTrouble("master-unserved", ""); !now.Since.Equal(first.Since) || now.Since.Before(killed) {
-		t.Errorf("Since = %v, want the initial value %v, after the kill", now.Since, first.Since)
+	if current := r.waitForTrouble("master-unserved", ""); !current.Since.Equal(first.Since) || current.Since.Before(killed) {
+		t.Errorf("Since = %v, want the initial value %v, after the kill", current.Since, first.Since)
 	}
 	if since := r.group.Stats().Masters[0].Unserved; since.Before(killed) {
 		t.Errorf("outage starts at %v, before the kill at %v", since, killed)
@@ -99,7 +99,7 @@ func TestMasterDiesWithoutPromotableReplica(t *testing.T) {
 }
 
 // Servers freeze, restart or change their password while holdfast is serving.
-func TestServerFailuresWhileServing(t *testing.T) {
+func TestServerFailuresAreReportedWhileServing(t *testing.T) {
 	t.Parallel()
 	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 20 * time.Second, Password: "secret"}).startHoldfast()
 	if wait := r.proxy.Stats().Masters[0].MaxWait; wait != 35 {
@@ -135,28 +135,28 @@ func TestServerFailuresWhileServing(t *testing.T) {
 }
 
 // Clients pin their connections and then exceed limits.max_clients.
-func TestClientLimitAndPinnedClients(t *testing.T) {
+func TestClientLimitAndPinnedClientsAreReported(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
-	r.cfg.Limits.MaxClients = 14
-	h := r.startHoldfast()
-	address := h.proxy.Stats().Listeners[0].Address
+	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
+	d.cfg.Limits.MaxClients = 14
+	r := d.startHoldfast()
+	address := r.proxy.Stats().Listeners[0].Address
 	for range 12 {
-		if got := <-h.connect(address)("CLIENT NO-EVICT on"); got != "+OK\r\n" {
+		if got := <-r.connect(address)("CLIENT NO-EVICT on"); got != "+OK\r\n" {
 			t.Fatal(got)
 		}
 	}
-	h.waitForTrouble("clients-pinned", "12 of 12 clients")
-	h.waitForTrouble("bound-near", "limits.max_clients")
+	r.waitForTrouble("clients-pinned", "12 of 12 clients")
+	r.waitForTrouble("bound-near", "limits.max_clients")
 	for range 5 {
-		h.connect(address)
+		r.connect(address)
 	}
-	h.waitForTrouble("clients-turned-away", "3 clients")
+	r.waitForTrouble("clients-turned-away", "3 clients")
 }
 
 // Two replicas with different priorities die. One listener serves only replicas, and another needs
 // them to acknowledge writes.
-func TestNoReplicaServes(t *testing.T) {
+func TestLossOfAllReplicasIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 1})
 	replicaListener := d.cfg.Listeners[0]
@@ -191,7 +191,7 @@ func TestUnexpectedReplyIsReported(t *testing.T) {
 }
 
 // The old master restarts with a data set that differs from the new master's.
-func TestOldMasterDiverged(t *testing.T) {
+func TestDivergedOldMasterIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	d.cfg.Failover.DemoteOldMaster = true

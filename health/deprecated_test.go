@@ -17,7 +17,7 @@ import (
 	"holdfast/vip"
 )
 
-func TestDeprecatedMetrics(t *testing.T) {
+func TestDeprecatedMetricsMatchReplacements(t *testing.T) {
 	f := healthyFixture()
 	m := f.master()
 	m.Interruptions, m.Demotions, m.Undemoted, m.Doubts, f.routers[0].Lease.Slept = 11, 12, 13, 14, 15
@@ -44,7 +44,7 @@ func TestDeprecatedMetrics(t *testing.T) {
 	}
 }
 
-func TestDeprecatedHolds(t *testing.T) {
+func TestDeprecatedHoldCountersMatchHeld(t *testing.T) {
 	current, legacy := healthyFixture(), healthyFixture()
 	current.proxy.Masters[0].Held = durations.Counts{Count: 4, Seconds: 2.5}
 	c := &legacy.proxy.Masters[0].Counters
@@ -81,7 +81,7 @@ func TestDeprecatedTypesAreDecoded(t *testing.T) {
 	}
 }
 
-func TestDeprecatedSaysIsShown(t *testing.T) {
+func TestDeprecatedSaysFieldIsShown(t *testing.T) {
 	st := Status{Sentinels: []Sentinel{{Says: []Says{{Name: "mymaster", Known: true, Address: "10.0.0.2:6379", Epoch: 7}}}}}
 	var text strings.Builder
 	if err := st.WriteText(&text); err != nil || !strings.Contains(text.String(), "mymaster 10.0.0.2:6379 in epoch 7") {
@@ -89,7 +89,7 @@ func TestDeprecatedSaysIsShown(t *testing.T) {
 	}
 }
 
-func TestDeprecatedFit(t *testing.T) {
+func TestDeprecatedFitStaysTrueWhileClientsAreHeld(t *testing.T) {
 	fx := newFitnessFixture(t)
 	var notified vip.Fitness
 	expect := func(when string, d time.Duration, want bool) {
@@ -123,7 +123,7 @@ func TestDeprecatedFitIsNotified(t *testing.T) {
 	}
 }
 
-func TestDeprecatedLogKey(t *testing.T) {
+func TestDeprecatedLogKeyWhyEqualsReason(t *testing.T) {
 	occupied, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -72,7 +72,7 @@ func (fx *fitnessFixture) setState(s sentinel.State, reason string) {
 
 // During a failover the standing is "helpless", which alone does not move an address. Waits is
 // cleared once clients are refused instead of held.
-func TestStandingDuringFailover(t *testing.T) {
+func TestFitnessWaitsUntilHoldExpires(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.expectAfter(0, "")
 	fx.setState(sentinel.Doubt, "connection refused")
@@ -92,8 +92,8 @@ func TestStandingDuringFailover(t *testing.T) {
 	}
 }
 
-// TestStandings checks each condition that lowers a node's standing, and the resulting standing.
-func TestStandings(t *testing.T) {
+// TestEachProblemLowersFitness checks each condition that lowers a node's standing, and the resulting standing.
+func TestEachProblemLowersFitness(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*fitnessFixture)
 		want   string
@@ -151,7 +151,7 @@ func TestFitnessIgnoresListenersOnOtherAddresses(t *testing.T) {
 }
 
 // A starting node is not reported as unfit until it has had time to become fit.
-func TestStartupGrace(t *testing.T) {
+func TestNodeIsNotUnfitDuringStartupGrace(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.sentinel.Masters[0].View.State = sentinel.Unknown
 	fx.expectAfter(0, "?")
@@ -167,7 +167,7 @@ func TestStartupGrace(t *testing.T) {
 }
 
 // The master's machine stays preferred until another machine becomes master.
-func TestLocalMaster(t *testing.T) {
+func TestLocalMasterStaysSetUntilFailover(t *testing.T) {
 	fx := newFitnessFixture(t)
 	if v := fx.expectAfter(0, ""); v.LocalMaster {
 		t.Error("LocalMaster = true for a remote master")

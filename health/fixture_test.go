@@ -31,7 +31,7 @@ type fixture struct {
 }
 
 func healthyFixture() *fixture {
-	const node, old = "10.0.0.2:6379", "10.0.0.1:6379"
+	const newMaster, oldMaster = "10.0.0.2:6379", "10.0.0.1:6379"
 	began := noon.Add(-time.Minute)
 	f := &fixture{}
 	for _, host := range []string{"10.0.1.1", "10.0.1.2", "10.0.1.3"} {
@@ -39,19 +39,19 @@ func healthyFixture() *fixture {
 			Address: host + ":26379", ID: "id of " + host, Configured: host != "10.0.1.3",
 			Connected: true, Subscribed: true, Since: noon.Add(-time.Hour), LastHeard: noon.Add(-300 * time.Millisecond),
 			Polls: 3600, ErrorCount: 1, Events: 12,
-			Masters: []sentinel.Report{{Name: "mymaster", Known: true, Address: node, Epoch: 7, Flags: "master", Quorum: 2}},
+			Masters: []sentinel.Report{{Name: "mymaster", Known: true, Address: newMaster, Epoch: 7, Flags: "master", Quorum: 2}},
 		})
 	}
 	f.sentinel.Masters = []sentinel.MasterStats{{
 		View: sentinel.View{
-			Name: "mymaster", Seq: 9, State: sentinel.Serving, Epoch: 7, Master: node,
+			Name: "mymaster", Seq: 9, State: sentinel.Serving, Epoch: 7, Master: newMaster,
 			RunID: "f00d", Proven: true, Reason: "master in the newest Sentinel configuration; reports role:master", Since: noon.Add(-58900 * time.Millisecond),
 		},
 		KnownSentinels: 3, SightedSentinels: 3, NeededSentinels: 2,
-		Replicas:         []sentinel.Replica{{Address: old, Flags: "slave", LinkUp: true, Offset: 100, Lag: 2048, Priority: 100}},
+		Replicas:         []sentinel.Replica{{Address: oldMaster, Flags: "slave", LinkUp: true, Offset: 100, Lag: 2048, Priority: 100}},
 		AttachedReplicas: 1, LastProof: noon, LastProbe: "role:master",
 		Failovers: []sentinel.Failover{{
-			Number: 3, From: old, To: node, Epoch: 7, Why: "Sentinel 10.0.1.1:26379 is leading a failover (failover-state select_slave)", Began: began, Fenced: began,
+			Number: 3, From: oldMaster, To: newMaster, Epoch: 7, Why: "Sentinel 10.0.1.1:26379 is leading a failover (failover-state select_slave)", Began: began, Fenced: began,
 			Selected: began.Add(78 * time.Millisecond), Promoted: began.Add(132 * time.Millisecond),
 			Switched: began.Add(1090 * time.Millisecond), Served: began.Add(1100 * time.Millisecond),
 		}},
@@ -65,8 +65,8 @@ func healthyFixture() *fixture {
 			Traffic: proxy.Traffic{Connections: 40, Commands: 1000, Reads: 700, Writes: 250, Blocking: 20, BytesIn: 50000, BytesOut: 90000}}},
 		Masters: []proxy.MasterStats{{
 			Name:    "mymaster",
-			Reads:   []proxy.ReplicaReadStats{{Address: old, Answered: 7654321, TooOld: 12}},
-			Carried: []proxy.FailoverReport{{Number: 3, At: began.Add(time.Millisecond), From: old, To: node, Unserved: 1.1, Took: 1.2, Held: 30, Resent: 4, Uncertain: 1}},
+			Reads:   []proxy.ReplicaReadStats{{Address: oldMaster, Answered: 7654321, TooOld: 12}},
+			Carried: []proxy.FailoverReport{{Number: 3, At: began.Add(time.Millisecond), From: oldMaster, To: newMaster, Unserved: 1.1, Took: 1.2, Held: 30, Resent: 4, Uncertain: 1}},
 			Counters: proxy.Counters{
 				Accepted: 12345678, Answered: 12345670, Refused: map[string]uint64{"uncertain": 1, "expired": 0}, Failed: map[string]uint64{"WRONGTYPE": 3}, Cut: 2, InFlight: 5,
 				Pins:   map[string]uint64{"transaction": 2, "watch": 0},

@@ -14,7 +14,7 @@ import (
 	"holdfast/sentinel"
 )
 
-func TestReadyz(t *testing.T) {
+func TestReadyzListsReasonsForNotReady(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		change func(*fixture)
@@ -97,7 +97,7 @@ func TestReadyzPerMaster(t *testing.T) {
 	}
 }
 
-func TestHealthz(t *testing.T) {
+func TestHealthzFailsIfALoopIsStuck(t *testing.T) {
 	s := healthyFixture().server()
 	if code, body := doRequest(t, s, http.MethodGet, "/healthz"); code != http.StatusOK || body != "ok\n" {
 		t.Errorf("responsive loops: got %d %q, want 200", code, body)
@@ -129,7 +129,7 @@ func TestReadEndpointsRejectPost(t *testing.T) {
 	}
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusJSONMatchesSources(t *testing.T) {
 	_, body := healthyFixture().get(t, "/status")
 	var st Status
 	if err := json.Unmarshal([]byte(body), &st); err != nil {
@@ -264,7 +264,7 @@ func TestTroubleIDs(t *testing.T) {
 }
 
 // Client-supplied names are sanitized, and only local requests can kill a client.
-func TestClientsAndSlowlog(t *testing.T) {
+func TestClientsSlowlogAndKillEndpoints(t *testing.T) {
 	s := healthyFixture().server()
 	s.sources.Clients = func() []proxy.ClientStats {
 		return []proxy.ClientStats{{ID: 7, Address: "10.0.0.9:4000", Name: "shop\x1b[2J", State: "waiting", Waits: 1.5, Command: "SET", Commands: 12345}}

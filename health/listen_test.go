@@ -73,7 +73,7 @@ func TestInheritedSocketCanBeHandedOverBeforeRun(t *testing.T) {
 	second.listener.Load().Close()
 }
 
-func TestPortInUse(t *testing.T) {
+func TestServerRetriesWhilePortIsInUse(t *testing.T) {
 	occupied, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -149,23 +149,23 @@ func TestIncompleteRequestsDoNotBlockProbes(t *testing.T) {
 
 // Idle connections are evicted before those with a request in flight, mutating requests are never
 // evicted, and remote peers cannot lock out local ones.
-func TestConnLimiterEviction(t *testing.T) {
+func TestConnLimiterEvictsIdleConnectionsFirst(t *testing.T) {
 	limiter := connLimiter{conns: make(map[net.Conn]*trackedConn)}
 	connect := func(from string) *fakeConn {
-		v := &fakeConn{remoteAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from))}
-		limiter.onConnState(v, http.StateNew)
-		return v
+		c := &fakeConn{remoteAddr: net.TCPAddrFromAddrPort(netip.MustParseAddrPort(from))}
+		limiter.onConnState(c, http.StateNew)
+		return c
 	}
-	waiting := connect("10.0.0.1:1")
-	limiter.conns[waiting].inFlight = true
+	inFlight := connect("10.0.0.1:1")
+	limiter.conns[inFlight].inFlight = true
 	mutating := connect("10.0.0.1:0")
 	limiter.conns[mutating].inFlight, limiter.conns[mutating].mutating = true, true
 	idle := connect("10.0.0.1:2")
 	for i := range maxConnsPerPeer - 2 {
 		connect(fmt.Sprint("10.0.0.1:", 3+i))
 	}
-	if waiting.closed || !idle.closed || len(limiter.conns) != maxConnsPerPeer {
-		t.Errorf("%d connections; in-flight one closed = %v, want false; oldest idle one closed = %v, want true", len(limiter.conns), waiting.closed, idle.closed)
+	if inFlight.closed || !idle.closed || len(limiter.conns) != maxConnsPerPeer {
+		t.Errorf("%d connections; in-flight one closed = %v, want false; oldest idle one closed = %v, want true", len(limiter.conns), inFlight.closed, idle.closed)
 	}
 	for i := range 2 * maxConns {
 		connect(fmt.Sprintf("10.0.%d.%d:1", 1+i/250, 1+i%250))
@@ -173,8 +173,8 @@ func TestConnLimiterEviction(t *testing.T) {
 	for i := range 2 * maxConnsPerPeer { // each has a request in flight that never finishes
 		limiter.conns[connect(fmt.Sprint("10.0.0.1:", 100+i))].inFlight = true
 	}
-	if !waiting.closed || mutating.closed {
-		t.Errorf("oldest in-flight connection closed = %v, want true; mutating one closed = %v, want false", waiting.closed, mutating.closed)
+	if !inFlight.closed || mutating.closed {
+		t.Errorf("oldest in-flight connection closed = %v, want true; mutating one closed = %v, want false", inFlight.closed, mutating.closed)
 	}
 	local := connect("127.0.0.1:1")
 	connect("10.0.9.9:1")
@@ -190,8 +190,8 @@ type fakeConn struct {
 	closed     bool
 }
 
-func (v *fakeConn) RemoteAddr() net.Addr { return v.remoteAddr }
-func (v *fakeConn) Close() error         { v.closed = true; return nil }
+func (c *fakeConn) RemoteAddr() net.Addr { return c.remoteAddr }
+func (c *fakeConn) Close() error         { c.closed = true; return nil }
 
 // Request bodies are not read, whatever length is announced.
 func TestBodiesAreNotRead(t *testing.T) {

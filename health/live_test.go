@@ -47,7 +47,7 @@ func TestLiveStreamsPageUntilShutdown(t *testing.T) {
 }
 
 // Samples are differences between cumulative counters, and five minutes of them are plotted.
-func TestHistory(t *testing.T) {
+func TestHistoryComputesPlotsAndLatency(t *testing.T) {
 	var h history
 	for i := range maxSamples + 5 {
 		h.add(sample{answered: uint64(i)})

@@ -39,7 +39,7 @@ func checkGolden(t *testing.T, name, got string) {
 }
 
 // Dashboards and alerts depend on the metric names and labels.
-func TestMetrics(t *testing.T) {
+func TestMetricsMatchGoldenFile(t *testing.T) {
 	code, body := healthyFixture().get(t, "/metrics")
 	if code != 200 || !strings.Contains(body, "go_goroutines") || !strings.Contains(body, "process_open_fds") {
 		t.Errorf("%d %s", code, body)
@@ -64,7 +64,7 @@ func TestScrapePassesPromtool(t *testing.T) {
 }
 
 // Invalid UTF-8 from a Sentinel does not break the rest of the scrape.
-func TestMetricsWithInvalidUTF8Labels(t *testing.T) {
+func TestMetricsReplaceInvalidUTF8InLabels(t *testing.T) {
 	f := healthyFixture()
 	f.master().Events["+\xff"] = 3
 	code, body := f.get(t, "/metrics")
@@ -84,7 +84,7 @@ func statusAtNoon(f *fixture) *Status {
 	return st
 }
 
-func TestWriteText(t *testing.T) {
+func TestWriteTextMatchesGoldenFile(t *testing.T) {
 	f := healthyFixture()
 	f.sentinel.Sentinels[1].Tilt = true
 	f.sentinel.Sentinels[2].Masters[0].Known = false
@@ -95,7 +95,7 @@ func TestWriteText(t *testing.T) {
 	checkGolden(t, "status.txt", b.String())
 }
 
-func TestPage(t *testing.T) {
+func TestPageMatchesGoldenFile(t *testing.T) {
 	f := healthyFixture()
 	var b strings.Builder
 	hist := history{samples: []sample{{answered: 10, bytes: 2048}, {answered: 20, bytes: 4096, waiting: 3, p99: time.Millisecond}, {answered: 5}}}
@@ -136,7 +136,7 @@ func TestPageEscapesUntrustedText(t *testing.T) {
 	}
 }
 
-func TestFormatFunctions(t *testing.T) {
+func TestDurationsCountsAndSizesAreHumanReadable(t *testing.T) {
 	for seconds, want := range map[float64]string{
 		0: "0ms", 0.000154: "0.15ms", 0.00123: "1.2ms", 0.0784: "78ms", 1.1: "1.1s", 59.9: "59.9s", 192: "3m12s", 3600: "1h0m", 14700: "4h5m", 1051200: "12d4h",
 	} {
@@ -254,7 +254,7 @@ func TestUnreplicatedWritesAreShown(t *testing.T) {
 	checkTextAndPage(t, s.status(), "unconfirmed", "987 654", "writes-unreplicated", "recently refused 17 writes")
 }
 
-func TestProcessAndLossAreShown(t *testing.T) {
+func TestReloadRelaysAndDataLossAreShown(t *testing.T) {
 	f := healthyFixture()
 	f.master().Failovers[0].Lost, f.proxy.Via = 1536, map[int]int{42: 3, 41: 2}
 	st := statusAtNoon(f)
@@ -283,7 +283,7 @@ func TestCountsOfOneAreSingular(t *testing.T) {
 
 // The status reports a listener's address as bound, and the client list as configured. Text shows
 // one form, and JSON keeps the reported one.
-func TestWildcardListenerHasOneForm(t *testing.T) {
+func TestWildcardListenerIsShownAsAsterisk(t *testing.T) {
 	for address, want := range map[string]string{
 		"[::]:6379": "*:6379", "0.0.0.0:6379": "*:6379", ":6379": "*:6379",
 		"[::1]:6379": "[::1]:6379", "10.0.0.9:6379": "10.0.0.9:6379", "localhost:6379": "localhost:6379",
@@ -302,18 +302,18 @@ func TestWildcardListenerHasOneForm(t *testing.T) {
 	}
 }
 
-func TestFormatSentinels(t *testing.T) {
-	unaware := []sentinel.SentinelStats{{Connected: true, Masters: []sentinel.Report{{Name: "m"}}}}
+func TestSentinelReachabilityIsSummarized(t *testing.T) {
+	notMonitoring := []sentinel.SentinelStats{{Connected: true, Masters: []sentinel.Report{{Name: "m"}}}}
 	for _, c := range []struct {
 		master    Master
 		sentinels []sentinel.SentinelStats
 		want      string
 	}{
-		{Master{Name: "m", Sentinels: SentinelCounts{Known: 3, Answer: 2}}, unaware, "2 of 3 reachable"},
-		{Master{Name: "m"}, unaware, "none monitors it"},
-		{Master{Name: "m"}, []sentinel.SentinelStats{{Masters: unaware[0].Masters}}, "no report yet"},
-		{Master{Name: "other"}, unaware, "no report yet"},
-		{Master{Name: "m/replicas", Role: "replica"}, unaware, "-"},
+		{Master{Name: "m", Sentinels: SentinelCounts{Known: 3, Answer: 2}}, notMonitoring, "2 of 3 reachable"},
+		{Master{Name: "m"}, notMonitoring, "none monitors it"},
+		{Master{Name: "m"}, []sentinel.SentinelStats{{Masters: notMonitoring[0].Masters}}, "no report yet"},
+		{Master{Name: "other"}, notMonitoring, "no report yet"},
+		{Master{Name: "m/replicas", Role: "replica"}, notMonitoring, "-"},
 	} {
 		if got := (&Status{Sentinels: c.sentinels}).formatSentinels(c.master); got != c.want {
 			t.Errorf("master %s, Sentinels %+v: got %q, want %q", c.master.Name, c.sentinels, got, c.want)

@@ -42,7 +42,7 @@ func TestRouterTroubles(t *testing.T) {
 
 // Router statistics appear unchanged in /status. Without virtual addresses, the list is empty and
 // the other outputs omit them.
-func TestRoutersInStatus(t *testing.T) {
+func TestRoutersAreShownOnlyIfConfigured(t *testing.T) {
 	f := healthyFixture()
 	_, body := f.get(t, "/status")
 	var st Status

@@ -101,7 +101,7 @@ func TestSwitchoverReportsProgressAndOutcome(t *testing.T) {
 }
 
 // With if_local, a stop hook triggers a switchover only on the master's machine.
-func TestSwitchoverIfLocal(t *testing.T) {
+func TestSwitchoverIfLocalSkipsRemoteMaster(t *testing.T) {
 	for _, c := range []struct {
 		master, query string
 		wantStarted   bool
@@ -145,7 +145,7 @@ func TestForwardedRequestsAreRejected(t *testing.T) {
 	}
 }
 
-func TestSwitchoverReadsAForm(t *testing.T) {
+func TestSwitchoverAcceptsFormParameters(t *testing.T) {
 	const encoded, multipart = "application/x-www-form-urlencoded", "multipart/form-data; boundary=x"
 	for _, c := range []struct {
 		query, contentType, body string

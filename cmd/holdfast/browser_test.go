@@ -32,31 +32,31 @@ func openBrowser(t *testing.T, url string) *browser {
 	if os.Geteuid() == 0 {
 		cmd.Args = append(cmd.Args, "--no-sandbox") // required when running as root
 	}
-	in, to, err := os.Pipe()
+	browserIn, requests, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	from, out, err := os.Pipe()
+	responses, browserOut, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd.ExtraFiles = []*os.File{in, out}
+	cmd.ExtraFiles = []*os.File{browserIn, browserOut}
 	process, err := rig.StartProcess(nil, cmd)
 	if err != nil {
 		t.Fatal(err)
 	}
-	in.Close()
-	out.Close()
-	if err := from.SetReadDeadline(time.Now().Add(3 * testTimeout)); err != nil { // for the whole test
+	browserIn.Close()
+	browserOut.Close()
+	if err := responses.SetReadDeadline(time.Now().Add(3 * testTimeout)); err != nil { // for the whole test
 		t.Fatal(err)
 	}
-	b := &browser{T: t, requests: to, responses: bufio.NewReader(from)}
+	b := &browser{T: t, requests: requests, responses: bufio.NewReader(responses)}
 	t.Cleanup(func() {
 		b.sessionID = ""
 		b.do("Browser.close", nil, nil)
 		process.Wait()
-		to.Close()
-		from.Close()
+		requests.Close()
+		responses.Close()
 	})
 	var target struct{ TargetID string }
 	b.do("Target.createTarget", jsonObject{"url": "about:blank"}, &target)

@@ -54,21 +54,21 @@ func startCertEnv(t *testing.T, o redistest.Options, listeners ...string) *certE
 	o.Args = append(o.Args, "--tls-auth-clients", "optional",
 		"--user", "holdfast", "on", "~*", "&*", "+@all",
 		"--user", "app", "on", ">app-password", "~*", "&*", "+@all")
-	h := &certEnv{t: t, cluster: startCluster(t, o)}
+	env := &certEnv{t: t, cluster: startCluster(t, o)}
 	text := fmt.Sprintf(`sentinel: {addresses: [%q], poll_interval: 100ms, tls: {enabled: true, ca_file: %q}}
 redis: {tls: {enabled: true, ca_file: %[2]q, cert_file: %q, key_file: %q}}
 limits: {max_clients: 100, loops: 1}
 listeners:
-`, h.cluster.SentinelAddrs()[0], ca.File("ca.pem"), ca.File("holdfast.pem"), ca.File("holdfast.key"))
+`, env.cluster.SentinelAddrs()[0], ca.File("ca.pem"), ca.File("holdfast.pem"), ca.File("holdfast.key"))
 	for _, keys := range listeners {
-		h.listeners = append(h.listeners, freeAddr(t))
-		text += fmt.Sprintf("  - {address: %q, master: mymaster, %s}\n", h.listeners[len(h.listeners)-1], keys)
+		env.listeners = append(env.listeners, freeAddr(t))
+		text += fmt.Sprintf("  - {address: %q, master: mymaster, %s}\n", env.listeners[len(env.listeners)-1], keys)
 	}
-	h.Holdfast = rig.New(t, rig.Options{Config: text})
-	if err := h.AwaitReady(t.Context()); err != nil {
+	env.Holdfast = rig.New(t, rig.Options{Config: text})
+	if err := env.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return h
+	return env
 }
 
 // checkedConn is a client connection that fails the test if a command gets no reply.
@@ -87,7 +87,9 @@ func dialChecked(t *testing.T, addr string) checkedConn {
 	return checkedConn{c, t}
 }
 
-func (h *certEnv) dial(listener int) checkedConn { return dialChecked(h.t, h.listeners[listener]) }
+func (env *certEnv) dial(listener int) checkedConn {
+	return dialChecked(env.t, env.listeners[listener])
+}
 
 // want sends a command and expects a reply that contains part.
 func (c checkedConn) want(part string, args ...string) checkedConn {
@@ -115,59 +117,59 @@ func (c checkedConn) wantNoAuth() checkedConn {
 }
 
 // failOver promotes the replica and waits until holdfast serves it.
-func (h *certEnv) failOver() {
-	h.t.Helper()
-	ctx := h.t.Context()
-	if err := h.cluster.Failover(ctx); err != nil {
-		h.t.Fatal(err)
+func (env *certEnv) failOver() {
+	env.t.Helper()
+	ctx := env.t.Context()
+	if err := env.cluster.Failover(ctx); err != nil {
+		env.t.Fatal(err)
 	}
 	if err := rig.Poll(ctx, 50*time.Millisecond, func() error {
 		var st struct {
 			Masters []struct{ State, Address string }
 		}
-		if err := h.Status(ctx, &st); err != nil {
+		if err := env.Status(ctx, &st); err != nil {
 			return err
 		}
-		if m := st.Masters[0]; m.State != "serving" || m.Address != h.cluster.Nodes[1].Addr {
+		if m := st.Masters[0]; m.State != "serving" || m.Address != env.cluster.Nodes[1].Addr {
 			return fmt.Errorf("the master is %+v", m)
 		}
 		return nil
 	}); err != nil {
-		h.t.Fatal(err)
+		env.t.Fatal(err)
 	}
 }
 
-func (h *certEnv) reload() {
-	h.t.Helper()
-	if out, err := h.RunCommand(h.t.Context(), "reload"); err != nil {
-		h.t.Fatalf("%v: %s", err, out)
+func (env *certEnv) reload() {
+	env.t.Helper()
+	if out, err := env.RunCommand(env.t.Context(), "reload"); err != nil {
+		env.t.Fatalf("%v: %s", err, out)
 	}
 }
 
 func TestCertificateDoesNotAuthenticateClients(t *testing.T) {
 	o := certLoginOptions(t)
 	o.Password, o.Replicas = "default-password", 1
-	h := startCertEnv(t, o, "mode: shared", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica",
+	env := startCertEnv(t, o, "mode: shared", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica",
 		"password: front", "password: front, redis: {username: app, password: app-password}")
 	check := func() {
 		for i := range 4 {
-			h.dial(i).wantNoAuth()
-			h.dial(i).want("NOAUTH", "HELLO", "3").wantNoAuth()
-			h.dial(i).want("NOAUTH", "SELECT", "1").wantNoAuth()
-			h.dial(i).want("WRONGPASS", "AUTH", "app", "wrong").wantNoAuth()
-			h.dial(i).want("WRONGPASS", "HELLO", "3", "AUTH", "app", "wrong").wantNoAuth()
-			h.dial(i).want("OK", "AUTH", "app", "app-password").wantUser("app").want("RESET", "RESET").wantNoAuth()
+			env.dial(i).wantNoAuth()
+			env.dial(i).want("NOAUTH", "HELLO", "3").wantNoAuth()
+			env.dial(i).want("NOAUTH", "SELECT", "1").wantNoAuth()
+			env.dial(i).want("WRONGPASS", "AUTH", "app", "wrong").wantNoAuth()
+			env.dial(i).want("WRONGPASS", "HELLO", "3", "AUTH", "app", "wrong").wantNoAuth()
+			env.dial(i).want("OK", "AUTH", "app", "app-password").wantUser("app").want("RESET", "RESET").wantNoAuth()
 		}
-		h.dial(4).want("OK", "AUTH", "front").wantNoAuth()
-		h.dial(5).wantNoAuth().want("OK", "AUTH", "front").wantUser("app").want("RESET", "RESET").wantNoAuth()
+		env.dial(4).want("OK", "AUTH", "front").wantNoAuth()
+		env.dial(5).wantNoAuth().want("OK", "AUTH", "front").wantUser("app").want("RESET", "RESET").wantNoAuth()
 	}
-	shared, dedicated := h.dial(0).wantNoAuth(), h.dial(1).wantNoAuth()
+	shared, dedicated := env.dial(0).wantNoAuth(), env.dial(1).wantNoAuth()
 	check()
-	h.reload()
+	env.reload()
 	shared.wantNoAuth()
 	check()
-	h.failOver()
-	for _, c := range []checkedConn{shared, dedicated, h.dial(0), h.dial(1)} {
+	env.failOver()
+	for _, c := range []checkedConn{shared, dedicated, env.dial(0), env.dial(1)} {
 		c.wantNoAuth()
 	}
 }
@@ -180,8 +182,8 @@ func TestCertificateGrantsDefaultUserNoExtraRights(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			o := certLoginOptions(t, append(args, "--user", "default", "on", "nopass", "~public", "~k", "&*", "+@all")...)
-			h := startCertEnv(t, o, "mode: shared", "mode: dedicated", "password: front")
-			for _, c := range []checkedConn{h.dial(0), h.dial(1), h.dial(2).want("OK", "AUTH", "front")} {
+			env := startCertEnv(t, o, "mode: shared", "mode: dedicated", "password: front")
+			for _, c := range []checkedConn{env.dial(0), env.dial(1), env.dial(2).want("OK", "AUTH", "front")} {
 				c.want("NOPERM", "GET", "private").wantUser("default").want("OK", "SELECT", "1").wantUser("default")
 			}
 		})
@@ -191,11 +193,11 @@ func TestCertificateGrantsDefaultUserNoExtraRights(t *testing.T) {
 func TestCertificateGrantsNoExtraRightsOnReplicas(t *testing.T) {
 	o := certLoginOptions(t, "--user", "default", "on", "nopass", "~public", "&*", "+@all")
 	o.Replicas = 1
-	h := startCertEnv(t, o, "reads: replicas, consistency: eventual", "role: replica")
-	c := h.dial(0)
+	env := startCertEnv(t, o, "reads: replicas, consistency: eventual", "role: replica")
+	c := env.dial(0)
 	if err := rig.Poll(t.Context(), 20*time.Millisecond, func() error {
 		c.want("null", "GET", "public")
-		stats, err := h.cluster.Nodes[1].Info(t.Context(), "commandstats")
+		stats, err := env.cluster.Nodes[1].Info(t.Context(), "commandstats")
 		if err == nil && stats["cmdstat_get"] == "" {
 			err = errors.New("the replica has not served a read yet")
 		}
@@ -204,7 +206,7 @@ func TestCertificateGrantsNoExtraRightsOnReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.want("NOPERM", "GET", "private")
-	h.dial(1).want("NOPERM", "GET", "private")
+	env.dial(1).want("NOPERM", "GET", "private")
 }
 
 // Neither a trusted client nor an anonymous one sends a password, but they must not share
@@ -214,11 +216,11 @@ func TestTrustedClientsUseCertificateUser(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := certLoginOptions(t)
 			o.Password = password
-			h := startCertEnv(t, o, "trust: true", "trust: true, mode: dedicated", "mode: shared")
+			env := startCertEnv(t, o, "trust: true", "trust: true, mode: dedicated", "mode: shared")
 			for range 3 {
-				h.dial(0).wantUser("holdfast").want("RESET", "RESET").wantUser("holdfast").want("OK", "AUTH", "app", "app-password").wantUser("app")
-				h.dial(1).wantUser("holdfast")
-				if c := h.dial(2); password == "" {
+				env.dial(0).wantUser("holdfast").want("RESET", "RESET").wantUser("holdfast").want("OK", "AUTH", "app", "app-password").wantUser("app")
+				env.dial(1).wantUser("holdfast")
+				if c := env.dial(2); password == "" {
 					c.wantUser("default").want("proto", "HELLO", "3").wantUser("default")
 				} else {
 					c.wantNoAuth()
@@ -236,8 +238,8 @@ func TestNoClientIsServedIfCertificateLoginCannotBeReset(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o := certLoginOptions(t, args...)
 			o.Password = "default-password"
-			h := startCertEnv(t, o, "mode: shared", "mode: dedicated")
-			conns := []checkedConn{h.dial(0), h.dial(1)}
+			env := startCertEnv(t, o, "mode: shared", "mode: dedicated")
+			conns := []checkedConn{env.dial(0), env.dial(1)}
 			for _, c := range conns {
 				if err := c.Send("SET", "k", "v"); err != nil {
 					t.Fatal(err)
@@ -245,10 +247,10 @@ func TestNoClientIsServedIfCertificateLoginCannotBeReset(t *testing.T) {
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 			defer cancel()
-			if err := h.AwaitLog(ctx, "refuses the RESET"); err != nil {
+			if err := env.AwaitLog(ctx, "refuses the RESET"); err != nil {
 				t.Error(err)
 			}
-			if n, err := h.cluster.Nodes[0].Do(t.Context(), "EXISTS", "k"); err != nil || fmt.Sprint(n) != "0" {
+			if n, err := env.cluster.Nodes[0].Do(t.Context(), "EXISTS", "k"); err != nil || fmt.Sprint(n) != "0" {
 				t.Errorf("EXISTS: %v, %v", n, err)
 			}
 		})
@@ -268,8 +270,8 @@ func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 				for name := range strings.FieldsSeq(missing) {
 					o.Args = append(o.Args, "--rename-command", name, "")
 				}
-				h := startCertEnv(t, o, "mode: shared", "mode: dedicated")
-				for _, c := range []checkedConn{h.dial(0), h.dial(1)} {
+				env := startCertEnv(t, o, "mode: shared", "mode: dedicated")
+				for _, c := range []checkedConn{env.dial(0), env.dial(1)} {
 					if password != "" {
 						c.wantNoAuth().want("OK", "AUTH", password)
 					}
@@ -282,17 +284,17 @@ func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
 
 // A nopass user accepts an empty password. The client must still be that user on its next upstream
 // connection.
-func TestEmptyPasswordIsALogin(t *testing.T) {
-	h := startCertEnv(t, redistest.Options{Args: []string{"--user", "guest", "on", "nopass", "~k", "+@all"}}, "mode: shared")
-	h.dial(0).want("OK", "AUTH", "guest", "").want("OK", "SELECT", "1").wantUser("guest")
+func TestLoginWithEmptyPasswordIsReplayed(t *testing.T) {
+	env := startCertEnv(t, redistest.Options{Args: []string{"--user", "guest", "on", "nopass", "~k", "+@all"}}, "mode: shared")
+	env.dial(0).want("OK", "AUTH", "guest", "").want("OK", "SELECT", "1").wantUser("guest")
 }
 
-func TestTrustInACertificateWithoutAUserIsReported(t *testing.T) {
-	h := startCertEnv(t, redistest.Options{Password: "default-password"}, "trust: true")
-	if err := h.dial(0).Send("GET", "k"); err != nil {
+func TestTrustedListenerLogsFailedCertificateLogin(t *testing.T) {
+	env := startCertEnv(t, redistest.Options{Password: "default-password"}, "trust: true")
+	if err := env.dial(0).Send("GET", "k"); err != nil {
 		t.Fatal(err)
 	}
-	if err := h.AwaitLog(t.Context(), "does not log holdfast in by its certificate"); err != nil {
+	if err := env.AwaitLog(t.Context(), "does not log holdfast in by its certificate"); err != nil {
 		t.Error(err)
 	}
 }

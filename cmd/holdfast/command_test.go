@@ -39,8 +39,8 @@ func outputFields(t *testing.T, name string, args ...string) []string {
 	return strings.Fields(string(out))
 }
 
-// TestCompletion checks that real shells complete exactly the existing commands and flags.
-func TestCompletion(t *testing.T) {
+// TestShellCompletionListsCommandsAndFlags checks that real shells complete exactly the existing commands and flags.
+func TestShellCompletionListsCommandsAndFlags(t *testing.T) {
 	for shell, complete := range shellCompleters {
 		t.Run(shell, func(t *testing.T) {
 			redistest.RequirePrograms(t, shell)
@@ -85,8 +85,8 @@ func TestCompletion(t *testing.T) {
 	}
 }
 
-// TestManPage checks that the man page is valid and has every flag and example.
-func TestManPage(t *testing.T) {
+// TestManPageIsValidAndComplete checks that the man page is valid and has every flag and example.
+func TestManPageIsValidAndComplete(t *testing.T) {
 	redistest.RequirePrograms(t, "mandoc")
 	_, text, _ := runCLI(t, "man")
 	page := filepath.Join(t.TempDir(), "holdfast.1")
@@ -165,7 +165,7 @@ func TestHelpShowsOnlyMeaningfulDefaults(t *testing.T) {
 	}
 }
 
-func TestFormatClients(t *testing.T) {
+func TestClientCountIsPluralized(t *testing.T) {
 	for n, want := range []string{"0 clients", "1 client", "2 clients"} {
 		if got := formatClients(n); got != want {
 			t.Errorf("formatClients(%d) = %q, want %q", n, got, want)

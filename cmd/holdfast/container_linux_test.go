@@ -17,7 +17,7 @@ import (
 
 // A container stops when its first process exits. That process must stay alive, forward signals and
 // reap its successors.
-func TestFirstProcessOfAContainer(t *testing.T) {
+func TestPID1SurvivesReloadsAndReapsSuccessors(t *testing.T) {
 	suite.FullOnly(t, "needs root, for a PID namespace")
 	probe := exec.Command("true")
 	probe.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}

@@ -13,7 +13,7 @@ import (
 
 // An old master that holdfast has demoted restarts as a replica, without the switchover's write
 // fence.
-func TestDemotionIsSaved(t *testing.T) {
+func TestDemotedMasterRestartsAsReplica(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -13,7 +13,7 @@ import (
 
 // A setting that would make the next failover fail is reported in advance by the running process,
 // by doctor and by a dry run. Sentinel confirms that the failover would fail.
-func TestDoctor(t *testing.T) {
+func TestDoctorPredictsFailedFailover(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	for _, n := range env.Nodes {
 		if _, err := n.Do(t.Context(), "CONFIG", "SET", "replica-priority", "0", "appendonly", "yes"); err != nil {
@@ -75,9 +75,9 @@ func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
 
 // An unrelated web server at health.address must not be mistaken for a holdfast.
 func TestDoctorDetectsOtherServerAtHealthAddress(t *testing.T) {
-	health, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
-	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), health, "")
-	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on "+health+" (health.address)") {
+	healthAddr, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
+	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), healthAddr, "")
+	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on "+healthAddr+" (health.address)") {
 		t.Error(out)
 	}
 }

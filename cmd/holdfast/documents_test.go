@@ -87,7 +87,7 @@ func headingAnchors(page string) map[string]bool {
 
 // A pod must stay ready for as long as its clients are held, given Sentinel's default
 // down-after-milliseconds.
-func TestReadinessOutlastsTheHold(t *testing.T) {
+func TestKubernetesReadinessProbeToleratesMaxWait(t *testing.T) {
 	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(readRepoFile(t, "deploy/kubernetes/deployment.yaml"))
 	if found == nil {
 		t.Fatal("there is no readiness probe")

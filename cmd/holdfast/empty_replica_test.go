@@ -11,7 +11,7 @@ import (
 
 // A listener with role: replica is not ready while its only replica is empty, even if no client is
 // connected.
-func TestEmptyReplicaIsNotReady(t *testing.T) {
+func TestReplicaListenerIsNotReadyWithEmptyReplica(t *testing.T) {
 	c := startCluster(t, redistest.Options{Replicas: 1, DownAfter: time.Minute})
 	p := newProcess(t, c, "")
 	p.editConfig(t, func(text string) string {

@@ -11,7 +11,7 @@ import (
 	"holdfast/internal/rig"
 )
 
-func TestEnvVarsInConfigFile(t *testing.T) {
+func TestEnvVarsInConfigFileAreExpanded(t *testing.T) {
 	c := startCluster(t, redistest.Options{Password: "of-redis"})
 	addr, health := freeAddr(t), freeAddr(t)
 	text := fmt.Sprintf(`
@@ -62,7 +62,7 @@ health: {address: %q}
 	}
 }
 
-func TestListenerPasswordWithoutValue(t *testing.T) {
+func TestListenerPasswordWithoutValueIsReported(t *testing.T) {
 	const text = "sentinel: {addresses: [127.0.0.1:1]}\nlisteners:\n  - address: 127.0.0.1:0\n    master: m\n    password:"
 	check := func(text string) (string, error) {
 		out, err := exec.CommandContext(t.Context(), rig.Binary(t), "check", writeTempFile(t, text)).CombinedOutput()

@@ -21,7 +21,7 @@ var successorSteps = []string{"start", "inherit", "ready", "go", "batch"}
 
 // faultFile returns the path of the file that tells a successor with this configuration where to
 // fail.
-func faultFile(configuration string) string { return configuration + ".fault" }
+func faultFile(configFile string) string { return configFile + ".fault" }
 
 // injectSuccessorFault makes a successor exit or hang as its fault file specifies. It also shortens
 // the timeouts, in the predecessor too, so that tests do not wait long for a hung successor.
@@ -107,7 +107,7 @@ func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
 
 // If a successor fails on the first batch of clients, the old process keeps all of them, loses or
 // duplicates no reply, and still accepts new clients.
-func TestSuccessorFailsDuringFirstBatch(t *testing.T) {
+func TestOldProcessKeepsClientsIfFirstBatchFails(t *testing.T) {
 	for _, mode := range []string{"hangs", "ends"} {
 		t.Run(mode, func(t *testing.T) {
 			servers := startCluster(t, redistest.Options{})

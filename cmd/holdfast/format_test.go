@@ -27,7 +27,7 @@ import (
 	"holdfast/sentinel"
 )
 
-func TestFormatIsExplicit(t *testing.T) {
+func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
 	upgrade.CheckConstValues(t, msgSocket)
 	for _, f := range jsonFrameSamples(t) {
 		upgrade.CheckJSONTags(t, f.value)
@@ -38,14 +38,14 @@ func TestFormatIsExplicit(t *testing.T) {
 }
 
 func TestFormatOfConstants(t *testing.T) {
-	upgrade.Golden(t, "constants.txt", formatConstants(), func(t *testing.T, got string, golden []byte) {
+	upgrade.Golden(t, "constants.txt", protocolConstants(), func(t *testing.T, got string, golden []byte) {
 		if got != string(golden) {
 			t.Errorf("got %q, want %q", got, golden)
 		}
 	})
 }
 
-func TestFormatOfReports(t *testing.T) {
+func TestFormatOfMonitorReports(t *testing.T) {
 	upgrade.Golden(t, "reports.txt", reportSamples(), func(t *testing.T, code int, golden []byte) {
 		if got := encodeReport(t, code); !bytes.Equal(got, golden) {
 			t.Errorf("encoded as %x, want %x", got, golden)
@@ -156,8 +156,8 @@ func connWithInput(t *testing.T, b []byte, files []int) *handover.Line {
 	return conn
 }
 
-// formatConstants returns the values outside of messages that processes and nodes must agree on.
-func formatConstants() map[string]string {
+// protocolConstants returns the values outside of messages that processes and nodes must agree on.
+func protocolConstants() map[string]string {
 	return map[string]string{
 		"environment":        successorEnvVar,
 		"descriptor/line":    fmt.Sprint(predecessorFD),

@@ -94,7 +94,7 @@ func TestRepeatedWritesAreReported(t *testing.T) {
 
 // Without a master a reload takes 10 s, so the held commands have already exceeded the new max_wait
 // when they reach the successor.
-func TestWaitContinuesAcrossAReload(t *testing.T) {
+func TestHoldTimeCarriesOverAReload(t *testing.T) {
 	suite.FullOnly(t, "a reload without a master takes 10 s")
 	h, _, clients := startAndKillMaster(t, "1m", "mode: shared", "mode: dedicated")
 	for _, c := range clients {
@@ -117,10 +117,10 @@ func TestWaitContinuesAcrossAReload(t *testing.T) {
 // After a server restart and then a reload, only a scan that began before the restart starts over.
 func TestScanContinuesAcrossAReload(t *testing.T) {
 	const keys = 1000
-	r := newRestartEnv(t, "warn")
-	r.do("EVAL", "for i = 2, tonumber(ARGV[1]) do redis.call('SET', i, 1) end", 0, keys)
+	env := newRestartEnv(t, "warn")
+	env.do("EVAL", "for i = 2, tonumber(ARGV[1]) do redis.call('SET', i, 1) end", 0, keys)
 	scan := func(cursor string, pages int, seen map[string]int) string {
-		c, err := respclient.Dial(r.shared, rig.Timeout)
+		c, err := respclient.Dial(env.shared, rig.Timeout)
 		noError(t, err)
 		defer c.Close()
 		for range pages {
@@ -137,11 +137,11 @@ func TestScanContinuesAcrossAReload(t *testing.T) {
 	}
 	before, after := map[string]int{}, map[string]int{}
 	stale := scan("0", 5, before)
-	r.do("SAVE")
-	r.crash(redistest.KeepData)
-	awaitMaster(t, r.Holdfast, "the restart", func(m health.Master) bool { return m.State == "serving" && m.Restarts == 1 })
+	env.do("SAVE")
+	env.crash(redistest.KeepData)
+	awaitMaster(t, env.Holdfast, "the restart", func(m health.Master) bool { return m.State == "serving" && m.Restarts == 1 })
 	fresh := scan("0", 5, after)
-	_, err := r.RunCommand(t.Context(), "reload")
+	_, err := env.RunCommand(t.Context(), "reload")
 	noError(t, err)
 	scan(stale, 100, before)
 	scan(fresh, 100, after)

@@ -106,7 +106,7 @@ func doctorOutput(t *testing.T, file string) string {
 // A Sentinel restarts with the same name but another address, and then leads a failover. The other
 // Sentinels cannot use the test's resolver, so they reach it at 127.0.0.1, which holdfast maps to
 // the name.
-func TestRestartedSentinelLeadsAFailover(t *testing.T) {
+func TestNoWriteIsLostWhenSentinelChangesAddress(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -196,7 +196,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 }
 
 // All servers are announced as localhost, which is the only name in their certificate.
-func TestTLSWithAnnouncedNames(t *testing.T) {
+func TestTLSVerifiesAnnouncedHostNames(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -14,9 +14,9 @@ import (
 	"holdfast/internal/suite"
 )
 
-// TestInstall checks that the files are installed under DESTDIR and refer only to PREFIX, and that
+// TestMakeInstallProducesWorkingInstallation checks that the files are installed under DESTDIR and refer only to PREFIX, and that
 // the installed binary works.
-func TestInstall(t *testing.T) {
+func TestMakeInstallProducesWorkingInstallation(t *testing.T) {
 	redistest.RequirePrograms(t, "make")
 	suite.NoRepeat(t, suite.Server)
 	if testing.Short() {

@@ -26,9 +26,9 @@ type blockedWriter struct {
 	unblock chan struct{}
 }
 
-func (s blockedWriter) Write(p []byte) (int, error) {
-	<-s.unblock
-	return s.logBuffer.Write(p)
+func (w blockedWriter) Write(p []byte) (int, error) {
+	<-w.unblock
+	return w.logBuffer.Write(p)
 }
 
 func TestBlockedLogReaderDoesNotBlockLogging(t *testing.T) {
@@ -68,7 +68,7 @@ func TestDroppedLogLinesAreReported(t *testing.T) {
 	})
 }
 
-func TestLogFormats(t *testing.T) {
+func TestLogHonorsFormatAndLevel(t *testing.T) {
 	for _, c := range []struct{ format, want string }{
 		{"json", `"level":"warn"`}, {"auto", `"level":"warn"`}, {"console", "WRN"},
 	} {
@@ -97,7 +97,7 @@ func TestLogEscapesControlCharacters(t *testing.T) {
 	}
 }
 
-func TestOpenFileLimitWarning(t *testing.T) {
+func TestMaxClientsAboveFileLimitWarns(t *testing.T) {
 	if w := doctor.CheckFileLimit(config.Limits{MaxClients: 1 << 40}); !strings.Contains(w, "LimitNOFILE") {
 		t.Errorf("huge max_clients: warning = %q, want a hint about LimitNOFILE", w)
 	}

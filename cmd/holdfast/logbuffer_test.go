@@ -63,8 +63,8 @@ func (l *logBuffer) awaitAfter(t *testing.T, n int, substrings ...string) string
 func (l *logBuffer) matching(substrings ...string) (found []string) {
 next:
 	for line := range strings.Lines(l.String()) {
-		for _, w := range substrings {
-			if !strings.Contains(line, w) {
+		for _, substr := range substrings {
+			if !strings.Contains(line, substr) {
 				continue next
 			}
 		}

@@ -55,7 +55,7 @@ listeners: [{address: 127.0.0.1:6379, master: mymaster, mode: magic}]
 hold: {max_wait: 2h}
 `
 
-func TestUsage(t *testing.T) {
+func TestHelpAndUsageErrorsHaveExpectedOutput(t *testing.T) {
 	for _, c := range []struct {
 		args        []string
 		code        int
@@ -90,7 +90,7 @@ func outputMatches(text, part string) bool {
 	return strings.Contains(text, part) && (part != "" || text == "")
 }
 
-func TestCheck(t *testing.T) {
+func TestCheckAcceptsValidConfigAndRedactsPasswords(t *testing.T) {
 	file := writeTempFile(t, validConfig+"redis: {password: hush}\n")
 	for _, args := range [][]string{{"check", "-c", file}, {"check", file}} {
 		if code, out, errOut := runCLI(t, args...); code != exitOK || out != "the configuration in "+file+" is valid\n" || errOut != "" {
@@ -147,7 +147,7 @@ func fakeHealthServer(t *testing.T, code int, body string) (address string, requ
 	return server.Listener.Addr().String(), requestedPath
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusCommandFindsServerAndPrintsStatus(t *testing.T) {
 	const body = `{"version": "v9", "host": "n1", "ready": true, "uptime": 60, "masters": [{"name": "mymaster", "state": "serving", "address": "10.0.0.1:6379"}]}`
 	address, requestedPath := fakeHealthServer(t, http.StatusOK, body)
 	code, out, errOut := runCLI(t, "status", "-a", address)
@@ -173,7 +173,7 @@ func TestStatus(t *testing.T) {
 	}
 }
 
-func TestStatusOfOtherServer(t *testing.T) {
+func TestStatusCommandFailsIfServerIsNotHoldfast(t *testing.T) {
 	for _, c := range []struct {
 		code       int
 		body, want string
@@ -192,7 +192,7 @@ func TestStatusOfOtherServer(t *testing.T) {
 }
 
 // The server at the health address may be another program and may send malformed responses.
-func TestMalformedHTTPResponses(t *testing.T) {
+func TestCommandsFailOnMalformedHTTPResponses(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -244,7 +244,7 @@ func TestProbeCommandExitCodes(t *testing.T) {
 }
 
 // status --watch keeps running while the server is unreachable, and exits when it is cancelled.
-func TestStatusWatch(t *testing.T) {
+func TestStatusWatchRunsUntilCancelled(t *testing.T) {
 	address, _ := fakeHealthServer(t, http.StatusOK, `{"version": "v9"}`)
 	for address, want := range map[string]string{address: "holdfast v9", "127.0.0.1:1": "refused"} {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -258,7 +258,7 @@ func TestStatusWatch(t *testing.T) {
 	}
 }
 
-func TestDialAddress(t *testing.T) {
+func TestDialAddressMapsWildcardToLoopback(t *testing.T) {
 	for address, want := range map[string]string{
 		":9121": "127.0.0.1:9121", "0.0.0.0:9121": "127.0.0.1:9121", "[::]:9121": "[::1]:9121",
 		"10.0.0.7:9121": "10.0.0.7:9121", "redis.internal:9121": "redis.internal:9121",

@@ -29,7 +29,7 @@ func numberAfter(t *testing.T, text, name string) int64 {
 	return int64(min(n, 1<<62))
 }
 
-func TestMemoryLimitOfRunningProcess(t *testing.T) {
+func TestMemoryLimitIsSetUnlessGOMEMLIMITIs(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string][2]int64{"": {1, 900 * mib}, "3GiB": {3 << 30, 3 << 30}, "off": {1 << 62, 1 << 62}} {
 		h := rig.New(t, rig.Options{Env: []string{"GOMEMLIMIT=" + value},
@@ -46,7 +46,7 @@ func TestMemoryLimitOfRunningProcess(t *testing.T) {
 
 // With the default configuration, clients fill the bounds for open transactions, held commands and
 // unread replies at the same time.
-func TestResidentMemoryWithFullBounds(t *testing.T) {
+func TestResidentMemoryStaysBelow1GiBWithFullBuffers(t *testing.T) {
 	suite.FullOnly(t, "needs 2 GiB of memory")
 	suite.NoRepeat(t, suite.Server)
 	nodes := startCluster(t, redistest.Options{Replicas: 1, DownAfter: time.Minute})

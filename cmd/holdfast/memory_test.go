@@ -27,7 +27,7 @@ const (
 	unlimitedV1 = "9223372036854771712"
 )
 
-func TestCgroupMemory(t *testing.T) {
+func TestCgroupMemoryFindsLowestLimit(t *testing.T) {
 	for name, tc := range map[string]struct {
 		files fstest.MapFS
 		want  int64 // 0 means no limit
@@ -52,7 +52,7 @@ func TestCgroupMemory(t *testing.T) {
 	}
 }
 
-func TestMemoryLimit(t *testing.T) {
+func TestMemoryLimitFollowsBoundsAndCgroup(t *testing.T) {
 	bounds := func(clients, bytes int64) []proxy.Bound {
 		return []proxy.Bound{{Name: "clients", Limit: clients}, {Name: "files", Limit: 1 << 30},
 			{Name: "waiting_bytes", Limit: bytes}, {Name: "unread_bytes", Limit: bytes}, {Name: "session_bytes", Limit: bytes}}

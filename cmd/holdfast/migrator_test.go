@@ -23,8 +23,8 @@ func TestOtherPeersExcludesSelf(t *testing.T) {
 		"0.0.0.0:9122":   peers[1:], // the loopback interface has only 127.0.0.1
 		":9123":          peers[:2],
 	} {
-		n := migrator{cfg: config.Handover{Address: address, Peers: peers}}
-		if got := n.otherPeers(); !slices.Equal(got, want) {
+		m := migrator{cfg: config.Handover{Address: address, Peers: peers}}
+		if got := m.otherPeers(); !slices.Equal(got, want) {
 			t.Errorf("%s: otherPeers() = %q, want %q", address, got, want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestYieldWithoutVIPPrintsOneError(t *testing.T) {
 }
 
 // Only the outcome "done" is a success. If there is no outcome, the command must say so itself.
-func TestYieldOutcomes(t *testing.T) {
+func TestYieldSucceedsOnlyIfOutcomeIsDone(t *testing.T) {
 	for _, c := range []struct {
 		outcome string
 		code    int

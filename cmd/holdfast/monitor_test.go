@@ -10,15 +10,15 @@ import (
 
 // A successor reports its own exit code. Its parent also gets the code, but may exit before
 // reporting it, and the first process would then exit with 1.
-func TestExitCodeIsReported(t *testing.T) {
+func TestSuccessorReportsExitCodeToMonitor(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer r.Close()
 	defer w.Close()
-	c := &lifecycle{reloader: reloader{server: server{monitor: &processMonitor{reportPipe: w}}}}
-	if code := c.finish(nil, exitOK); code != exitOK {
+	l := &lifecycle{reloader: reloader{server: server{monitor: &processMonitor{reportPipe: w}}}}
+	if code := l.finish(nil, exitOK); code != exitOK {
 		t.Errorf("finish() = %d, want 0", code)
 	}
 	if err := r.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {

@@ -20,7 +20,7 @@ func serveOldRelease(t *testing.T) (address string) {
 	return server.Listener.Addr().String()
 }
 
-func TestStatusOfOldRelease(t *testing.T) {
+func TestStatusCommandReadsOldRelease(t *testing.T) {
 	code, out, errOut := runCLI(t, "status", "-a", serveOldRelease(t))
 	if code != exitOK {
 		t.Fatalf("exit code %d, stderr: %s", code, errOut)
@@ -40,7 +40,7 @@ func TestStatusOfOldRelease(t *testing.T) {
 	}
 }
 
-func TestReloadOfOldRelease(t *testing.T) {
+func TestReloadOfOldReleaseAsksForRestart(t *testing.T) {
 	if code, _, errOut := runCLI(t, "reload", "-a", serveOldRelease(t)); code != exitFailure || !strings.Contains(errOut, "(v1.2.3) cannot reload and needs a restart") {
 		t.Errorf("exit code %d, stderr: %s", code, errOut)
 	}

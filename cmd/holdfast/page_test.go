@@ -28,7 +28,7 @@ func (p *process) startLoad(t *testing.T, clients int) {
 
 // In a real browser, the status page updates live and preserves the scroll position and focus. Use
 // -pictures DIR to save screenshots.
-func TestPageInABrowser(t *testing.T) {
+func TestPageUpdatesLiveInABrowser(t *testing.T) {
 	suite.NoRepeat(t, suite.Server)
 	redistest.RequirePrograms(t, "chromium")
 	if testing.Short() {

@@ -108,7 +108,7 @@ func (p prometheus) checkDashboard() {
 
 // A real Prometheus has data for the whole dashboard, and its alerts fire when the deployment
 // breaks.
-func TestPrometheus(t *testing.T) {
+func TestDashboardAndAlertsWorkInPrometheus(t *testing.T) {
 	redistest.RequireRoot(t) // for CAP_NET_ADMIN
 	redistest.RequirePrograms(t, "prometheus")
 	if testing.Short() {

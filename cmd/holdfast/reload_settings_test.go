@@ -35,7 +35,7 @@ func (p *process) reloadWithChange(t *testing.T, from, to string, clients int) {
 }
 
 // This test covers the table of changed settings in docs/reload.md.
-func TestListenerChangesWithConnectedClient(t *testing.T) {
+func TestReloadOfListenerSettingsKeepsClientsConnected(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	host, port, _ := net.SplitHostPort(redistest.New(t, redistest.Options{}).Nodes[0].Addr)
 	if _, err := c.Sentinels[0].Do(t.Context(), "SENTINEL", "MONITOR", "second", host, port, "1"); err != nil {
@@ -87,7 +87,7 @@ func TestListenerChangesWithConnectedClient(t *testing.T) {
 
 // When handover.linger expires, the old process closes the clients that depend on it and exits. The
 // successor keeps serving.
-func TestLingerExpires(t *testing.T) {
+func TestOldProcessClosesClientsAfterLinger(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {

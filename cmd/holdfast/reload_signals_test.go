@@ -70,21 +70,21 @@ func TestSIGTERMCancelsReload(t *testing.T) {
 
 // SIGTERM causes a clean shutdown at any stage of a reload, even just after a second SIGHUP: an
 // open transaction can finish, and the exit code is 0.
-func TestSIGTERMAtAnyStageOfReload(t *testing.T) {
+func TestSIGTERMDrainsAtAnyStageOfReload(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	for _, stage := range []struct {
 		message string
 		n       int // number of earlier occurrences to skip
 	}{{"starting a new process", 0}, {"holdfast is starting", 1}, {"master is available", 1}, {"the new process is serving", 0}, {"handed over clients", 0}, {"took over from", 0}} {
-		for _, again := range []bool{false, true} {
-			t.Run(fmt.Sprintf("%s, again %v", stage.message, again), func(t *testing.T) {
+		for _, secondSIGHUP := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, again %v", stage.message, secondSIGHUP), func(t *testing.T) {
 				p := startProcess(t, c, "")
 				p.awaitReadyz(t, http.StatusOK, "ready")
 				inTx := p.dial(t)
 				inTx.expect(t, "MULTI", "+OK")
 				p.signal(t, syscall.SIGHUP)
 				p.log.awaitAfter(t, stage.n, stage.message)
-				if again {
+				if secondSIGHUP {
 					p.signal(t, syscall.SIGHUP)
 				}
 				p.signal(t, syscall.SIGTERM)
@@ -121,7 +121,7 @@ func TestSIGHUPDuringExitKeepsExitCode(t *testing.T) {
 	}
 }
 
-func TestNoSuccessorDuringADrain(t *testing.T) {
+func TestReloadIsRefusedDuringADrain(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	inTx := p.dial(t)

@@ -54,7 +54,7 @@ func TestReloadLogsWhichProcessFinished(t *testing.T) {
 }
 
 // A SIGHUP at any stage of a reload applies the configuration that is on disk at that time.
-func TestSIGHUPAtAnyStageOfReload(t *testing.T) {
+func TestSIGHUPAppliesConfigAtAnyStageOfReload(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	for _, stage := range []string{
@@ -110,8 +110,8 @@ func TestSIGHUPHandsOverClients(t *testing.T) {
 		p.reload(t)
 		plain.expect(t, "GET key", "$5\r\nvalue")
 	}
-	if now := commandCalls(); now != before {
-		t.Errorf("the successor sent COMMAND again: %s, previously %s", now, before)
+	if after := commandCalls(); after != before {
+		t.Errorf("the successor sent COMMAND again: %s, previously %s", after, before)
 	}
 	inTx.expect(t, "EXEC", "*1")
 	plain.expect(t, "PUBLISH news hello", ":1")
@@ -168,14 +168,14 @@ func TestReloadKeepsTheReplica(t *testing.T) {
 		return strings.Replace(text, "listeners: [{", "listeners: [{prefer: ["+first.Addr+"], ", 1)
 	})
 	p.reload(t)
-	if now := p.status(t).Masters[0].Address; now != first.Addr {
-		t.Errorf("the selected replica is %s, want the preferred %s", now, first.Addr)
+	if selected := p.status(t).Masters[0].Address; selected != first.Addr {
+		t.Errorf("the selected replica is %s, want the preferred %s", selected, first.Addr)
 	}
 }
 
 // TLS clients are handed over like any others. The old process relays them, appears in the status
 // as their relay, and exits with them.
-func TestReloadsWithTLS(t *testing.T) {
+func TestReloadHandsOverTLSClients(t *testing.T) {
 	authority, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
 		err = authority.Issue("server")
@@ -220,7 +220,7 @@ func TestReloadsWithTLS(t *testing.T) {
 
 // A client that cannot be handed over before the next reload reaches the newest process through the
 // intermediate one, which waits for it.
-func TestReloadDuringAReload(t *testing.T) {
+func TestBusyClientSurvivesOverlappingReloads(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)
@@ -286,7 +286,7 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 }
 
 // If the successor cannot serve, the old process and its clients are unaffected.
-func TestReloadWithInvalidConfig(t *testing.T) {
+func TestReloadWithInvalidConfigKeepsOldProcess(t *testing.T) {
 	p := newProcess(t, startCluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
 	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)

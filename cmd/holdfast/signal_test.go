@@ -68,7 +68,7 @@ func TestSurvivesClosedStderr(t *testing.T) {
 	}
 }
 
-func TestPortInUse(t *testing.T) {
+func TestListenerRetriesWhilePortIsInUse(t *testing.T) {
 	c := startCluster(t, redistest.Options{})
 	p := newProcess(t, c, "")
 	occupied, err := net.Listen("tcp", p.address)
@@ -87,7 +87,7 @@ func TestPortInUse(t *testing.T) {
 }
 
 // With a wrong password holdfast keeps running and logs the problem, but not the password.
-func TestWrongRedisPassword(t *testing.T) {
+func TestWrongRedisPasswordIsReportedButNotShown(t *testing.T) {
 	p := startProcess(t, startCluster(t, redistest.Options{Password: "right"}), "redis: {password: not-this}\n")
 	p.log.await(t, "refuses holdfast's own login", "WRONGPASS")
 	p.awaitReadyz(t, http.StatusOK, "ready") // clients log in themselves
@@ -96,7 +96,7 @@ func TestWrongRedisPassword(t *testing.T) {
 	}
 }
 
-func TestWrongSentinelPassword(t *testing.T) {
+func TestWrongSentinelPasswordIsReportedButNotShown(t *testing.T) {
 	t.Setenv("HOLDFAST_SENTINEL_PASSWORD", "not-this")
 	p := startProcess(t, startCluster(t, redistest.Options{SentinelPassword: "right"}), "")
 	p.log.await(t, "WRONGPASS", "sentinel.password")

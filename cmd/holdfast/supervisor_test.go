@@ -20,7 +20,7 @@ import (
 // The test acts as a supervisor that passes the listening socket. It expects notifications for
 // readiness, the watchdog (also from a successor), the start and end of each reload (even a failed
 // one), and shutdown.
-func TestSupervisor(t *testing.T) {
+func TestSocketActivationAndSupervisorNotifications(t *testing.T) {
 	notifySocket, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(t.TempDir(), "notify")})
 	if err != nil {
 		t.Fatal(err)

@@ -54,8 +54,8 @@ func (env *switchoverEnv) switchover(args ...string) (code int, output string) {
 // wantMasterUnchanged checks that the old master is still the master and accepts writes.
 func (env *switchoverEnv) wantMasterUnchanged() {
 	env.t.Helper()
-	if now, err := env.Master(env.t.Context()); err != nil || now != env.oldMaster {
-		env.t.Errorf("master = %v, %v; want the old master", now, err)
+	if master, err := env.Master(env.t.Context()); err != nil || master != env.oldMaster {
+		env.t.Errorf("master = %v, %v; want the old master", master, err)
 	}
 	env.wantFenceRemoved()
 	env.dial(env.t).expect(env.t, "SET after x", "+OK")
@@ -130,7 +130,7 @@ func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly b
 
 // No acknowledged write is lost, whether it went through holdfast or, with --fence-writers,
 // directly to the master. Clients of holdfast see no errors.
-func TestSwitchover(t *testing.T) {
+func TestSwitchoverLosesNoAcknowledgedWrite(t *testing.T) {
 	for _, fence := range []bool{false, true} {
 		t.Run(fmt.Sprintf("fence-writers=%v", fence), func(t *testing.T) {
 			env := startSwitchoverEnv(t, "")
@@ -154,15 +154,15 @@ func TestSwitchover(t *testing.T) {
 			if code != exitOK || !strings.Contains(output, "commands were held for") || !strings.Contains(output, "0 uncertain") {
 				t.Fatalf("exit code %d, output: %s", code, output)
 			}
-			now, err := env.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != env.oldMaster })
+			master, err := env.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != env.oldMaster })
 			if err != nil {
 				t.Fatal(err)
 			}
 			for _, writer := range proxied {
-				writer.wantNoWritesLost(t, now, true)
+				writer.wantNoWritesLost(t, master, true)
 			}
 			if fence {
-				direct.wantNoWritesLost(t, now, false)
+				direct.wantNoWritesLost(t, master, false)
 			}
 			env.wantFenceRemoved()
 		})
@@ -170,10 +170,10 @@ func TestSwitchover(t *testing.T) {
 }
 
 // With --to, the requested node becomes master and its replica-priority is restored.
-func TestSwitchoverTo(t *testing.T) {
+func TestSwitchoverPromotesRequestedReplica(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	last := slices.MaxFunc(env.Nodes, func(a, b *redistest.Node) int { // Sentinel would choose the lowest run ID
-		return strings.Compare(env.runID(a), env.runID(b))
+		return strings.Compare(env.replicaRunID(a), env.replicaRunID(b))
 	})
 	for _, sentinel := range env.Sentinels { // by default Sentinels read priorities only every ten seconds
 		if _, err := sentinel.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "500"); err != nil {
@@ -191,8 +191,8 @@ func TestSwitchoverTo(t *testing.T) {
 	}
 }
 
-// runID returns the run ID of a replica, or "" for the old master.
-func (env *switchoverEnv) runID(n *redistest.Node) string {
+// replicaRunID returns the run ID of a replica, or "" for the old master.
+func (env *switchoverEnv) replicaRunID(n *redistest.Node) string {
 	env.t.Helper()
 	info, err := n.Info(env.t.Context(), "server")
 	if err != nil {
@@ -205,7 +205,7 @@ func (env *switchoverEnv) runID(n *redistest.Node) string {
 }
 
 // A switchover that cannot succeed is not started, and a dry run changes nothing.
-func TestSwitchoverChecks(t *testing.T) {
+func TestRefusedOrDryRunSwitchoverChangesNothing(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	if code, output := env.switchover("--dry-run", "--fence-writers"); code != exitOK || !strings.Contains(output, "dry run") {
 		t.Errorf("dry run: exit code %d, output: %s", code, output)
@@ -260,9 +260,9 @@ func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
 }
 
 // The fence is removed if the switchover command is cancelled or holdfast receives SIGTERM.
-func TestSwitchoverInterrupted(t *testing.T) {
-	for _, term := range []bool{false, true} {
-		t.Run(fmt.Sprintf("term=%v", term), func(t *testing.T) {
+func TestInterruptedSwitchoverRemovesFence(t *testing.T) {
+	for _, sigterm := range []bool{false, true} {
+		t.Run(fmt.Sprintf("term=%v", sigterm), func(t *testing.T) {
 			env := startSwitchoverEnv(t, "drain: {timeout: 100ms}\n")
 			env.startBlockedClient()
 			ctx, cancel := context.WithCancel(t.Context())
@@ -272,7 +272,7 @@ func TestSwitchoverInterrupted(t *testing.T) {
 				code <- run(ctx, []string{"switchover", "mymaster", "-a", env.health, "--fence-writers"}, out, out)
 			}()
 			out.await(t, "all writers are fenced")
-			if term {
+			if sigterm {
 				env.signal(t, syscall.SIGTERM)
 				if got := env.awaitExit(t); got != exitOK {
 					t.Errorf("holdfast exited with %d, want 0", got)
@@ -284,7 +284,7 @@ func TestSwitchoverInterrupted(t *testing.T) {
 			if got := <-code; got != exitFailure {
 				t.Errorf("switchover exited with %d, want 1", got)
 			}
-			if !term {
+			if !sigterm {
 				env.log.await(t, "switchover: ", "restored: ")
 				env.log.await(t, `"to":"serving"`, "role:master")
 				env.wantMasterUnchanged()
@@ -295,7 +295,7 @@ func TestSwitchoverInterrupted(t *testing.T) {
 
 // A fence set by another holdfast, or left by one that was killed, is recognised as a fence and not
 // as the operator's setting.
-func TestSwitchoverLeavesAForeignFence(t *testing.T) {
+func TestSwitchoverKeepsFenceOfAnotherSwitchover(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	const fence = "1234567"
 	if _, err := env.oldMaster.Do(t.Context(), "CONFIG", "SET", "min-replicas-to-write", fence); err != nil {
@@ -310,7 +310,7 @@ func TestSwitchoverLeavesAForeignFence(t *testing.T) {
 }
 
 // A reload is refused during a switchover, because the successor would not know about the fence.
-func TestNoSuccessorServesDuringASwitchover(t *testing.T) {
+func TestReloadIsRefusedDuringASwitchover(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	env.startBlockedClient()
 	out, done, abortsAt := newLogBuffer(), make(chan int, 1), time.Now().Add(2*time.Second)

@@ -24,7 +24,7 @@ func TestCheckWarnsAboutMissingInterface(t *testing.T) {
 }
 
 // A missing interface does not prevent serving clients on other interfaces.
-func TestRunWithoutTheInterface(t *testing.T) {
+func TestClientsAreServedIfVIPInterfaceIsMissing(t *testing.T) {
 	redistest.RequireRoot(t) // for CAP_NET_ADMIN
 	if testing.Short() {
 		t.Skip("starts processes")
