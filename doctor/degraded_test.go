@@ -15,8 +15,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// While holdfast is serving, a certificate goes bad, the master reaches maxclients, and Sentinels
-// misbehave.
+// While holdfast is serving, a certificate expires and is then corrupted, the master reaches
+// maxclients, and Sentinels misbehave.
 func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 4, DownAfter: 30 * time.Second}, "drain: {timeout: 0}")

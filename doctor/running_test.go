@@ -42,7 +42,7 @@ func (d *deployment) startHoldfast() *instance {
 	return r
 }
 
-// troubles returns the current troubles, evaluated as if the clock were offset ahead.
+// troubles returns the current troubles, evaluated as if the time were now plus offset.
 func (r *instance) troubles(offset time.Duration) []Trouble {
 	now, proxyStats := time.Now(), r.proxy.Stats()
 	return r.history.SetSince(now, Snapshot{

@@ -70,8 +70,8 @@ func (fx *fitnessFixture) setState(s sentinel.State, reason string) {
 	fx.master().View.State, fx.master().Reason = s, reason
 }
 
-// During a failover the standing is "helpless", which alone does not move an address. Waits is
-// cleared once clients are refused instead of held.
+// During a failover the node's Standing is "helpless" (no master is available), which alone does
+// not move an address. Waits is cleared once clients are refused instead of held.
 func TestFitnessWaitsUntilHoldExpires(t *testing.T) {
 	fx := newFitnessFixture(t)
 	fx.expectAfter(0, "")
@@ -103,22 +103,22 @@ func TestEachProblemLowersFitness(t *testing.T) {
 			fx.master().SightedSentinels = 1
 			fx.setState(sentinel.Doubt, "refused")
 		}, "barred: Redis master mymaster is unavailable (state doubt) and too few Sentinels are reachable (1 of 3"},
-		"smaller side": {func(fx *fitnessFixture) { fx.master().CutOff = "0 of 1 replicas left" }, "barred: Redis master mymaster: 0 of 1 replicas left"},
-		"unreached": {func(fx *fitnessFixture) {
+		"minority side of a partition": {func(fx *fitnessFixture) { fx.master().CutOff = "0 of 1 replicas left" }, "barred: Redis master mymaster: 0 of 1 replicas left"},
+		"master unreachable": {func(fx *fitnessFixture) {
 			fx.masterUnreachable = true
 			fx.master().Reached = fx.now.Add(-maxProbeAge)
 			fx.master().LastProbe = "no reply yet"
 		}, "helpless: Redis master mymaster is unreachable from this node: no reply yet"},
-		"suspected": {func(fx *fitnessFixture) { fx.master().Suspected = fx.now.Add(-probeReplyTimeout) }, "helpless: Redis master mymaster is unreachable from this node"},
+		"probe unanswered": {func(fx *fitnessFixture) { fx.master().Suspected = fx.now.Add(-probeReplyTimeout) }, "helpless: Redis master mymaster is unreachable from this node"},
 		"refused login": {func(fx *fitnessFixture) {
 			fx.master().LoginRefused, fx.master().LastProbe = true, "holdfast's own login is refused"
 		},
 			"lesser: Redis master mymaster: holdfast's own login is refused"},
-		"barred clients": {func(fx *fitnessFixture) {
+		"clients cannot be connected": {func(fx *fitnessFixture) {
 			fx.proxy.Masters[0].Barred, fx.proxy.Masters[0].Trouble = true, "login refused"
 		},
 			"helpless: cannot connect clients to Redis master mymaster: login refused"},
-		"listener": {func(fx *fitnessFixture) { fx.proxy.Listeners[0].Bound, fx.proxy.Listeners[0].Error = false, "in use" },
+		"listener not bound": {func(fx *fitnessFixture) { fx.proxy.Listeners[0].Bound, fx.proxy.Listeners[0].Error = false, "in use" },
 			"closed: cannot listen on 0.0.0.0:6379: in use"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -22,8 +22,8 @@ var noon = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 // farFuture is the expiry of certificates that must not cause a trouble.
 var farFuture = time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)
 
-// fixture is a set of snapshots from the lower packages. healthyFixture fills it with a healthy
-// deployment that has had one failover.
+// fixture holds the statistics that a Server reads from packages sentinel, proxy and vip.
+// healthyFixture fills it with a healthy deployment that has had one failover.
 type fixture struct {
 	sentinel sentinel.Stats
 	proxy    proxy.Stats

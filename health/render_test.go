@@ -281,8 +281,8 @@ func TestCountsOfOneAreSingular(t *testing.T) {
 	}
 }
 
-// The status reports a listener's address as bound, and the client list as configured. Text shows
-// one form, and JSON keeps the reported one.
+// The status has a listener's bound address and the client list its configured one, so a wildcard
+// can be spelled in several ways. Text output always shows *:port; JSON keeps the original.
 func TestWildcardListenerIsShownAsAsterisk(t *testing.T) {
 	for address, want := range map[string]string{
 		"[::]:6379": "*:6379", "0.0.0.0:6379": "*:6379", ":6379": "*:6379",

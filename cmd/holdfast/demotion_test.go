@@ -11,8 +11,8 @@ import (
 	"holdfast/internal/rig"
 )
 
-// An old master that holdfast has demoted restarts as a replica, without the switchover's write
-// fence.
+// An old master that holdfast has demoted restarts as a replica. The write fence of a switchover
+// (min-replicas-to-write) must not be saved with the demotion.
 func TestDemotedMasterRestartsAsReplica(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")

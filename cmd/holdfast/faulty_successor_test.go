@@ -15,12 +15,12 @@ import (
 	"holdfast/internal/redistest"
 )
 
-// successorSteps are the steps at which a faulty successor can exit or hang. At the last one it has
-// received a client but has not replied.
+// successorSteps are the steps at which a faulty successor can exit or hang. At "go" it has
+// received msgTakeOver; at "batch" it has received a client but has not replied.
 var successorSteps = []string{"start", "inherit", "ready", "go", "batch"}
 
-// faultFile returns the path of the file that tells a successor with this configuration where to
-// fail.
+// faultFile returns the path of the file that tells a successor where to fail. The file contains a
+// step and a mode ("ends" or "hangs"), separated by a space, or "none".
 func faultFile(configFile string) string { return configFile + ".fault" }
 
 // injectSuccessorFault makes a successor exit or hang as its fault file specifies. It also shortens

@@ -169,7 +169,7 @@ func protocolConstants() map[string]string {
 	}
 }
 
-// reportSamples returns sample codes for reports to the first process.
+// reportSamples returns sample codes that a successor reports to the monitor process.
 func reportSamples() map[string]int {
 	return map[string]int{"serves": codeServing, "fine": exitOK, "failed": exitFailure, "misusage": exitUsage, "killed": 137}
 }
@@ -209,7 +209,7 @@ func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
 	}
 }
 
-// nodeSamples returns sample messages between nodes.
+// nodeSamples returns sample messages that holdfast nodes exchange during a migration.
 func nodeSamples() map[string]any {
 	addresses := []netip.Addr{netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("2001:db8::100")}
 	full := handover.Socket{

@@ -114,7 +114,8 @@ func TestHoldTimeCarriesOverAReload(t *testing.T) {
 	}
 }
 
-// After a server restart and then a reload, only a scan that began before the restart starts over.
+// A server restart followed by a reload: a SCAN that began before the restart starts over, and one
+// that began after it continues from its cursor.
 func TestScanContinuesAcrossAReload(t *testing.T) {
 	const keys = 1000
 	env := newRestartEnv(t, "warn")

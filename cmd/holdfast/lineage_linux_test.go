@@ -111,7 +111,8 @@ func (env *restartEnv) wantServed() {
 	}))
 }
 
-// awaitStatus waits until holdfast has noticed a restart, and checks the outcome.
+// awaitStatus waits until holdfast has noticed a restart and its readiness equals ready. Of
+// data-lost and lineage-broken, exactly the given troubles must be reported.
 func (env *restartEnv) awaitStatus(ready bool, troubles ...doctor.ID) (s health.Status) {
 	env.t.Helper()
 	noError(env.t, env.Await(env.t.Context(), func() error {
@@ -198,11 +199,12 @@ func TestLineageSurvivesReloads(t *testing.T) {
 	start := time.Now()
 	env.reload("require")
 	if took := time.Since(start); took >= 10*time.Second {
-		t.Errorf("the successor has waited %v for a refused master", took)
+		t.Errorf("the reload took %v: the successor waited for a master that is refused", took)
 	}
 	env.wantRefused()
 
-	// Once warn has accepted the master, require accepts it too.
+	// After a process with lineage: warn has accepted the master, a successor with lineage: require
+	// accepts it too.
 	for _, lineage := range []string{"warn", "require"} {
 		env.reload(lineage)
 		env.wantServed()

@@ -44,8 +44,8 @@ func TestMemoryLimitIsSetUnlessGOMEMLIMITIs(t *testing.T) {
 	}
 }
 
-// With the default configuration, clients fill the bounds for open transactions, held commands and
-// unread replies at the same time.
+// With the default configuration, clients reach the memory limits for open transactions, held
+// commands and unread replies at the same time.
 func TestResidentMemoryStaysBelow1GiBWithFullBuffers(t *testing.T) {
 	suite.FullOnly(t, "needs 2 GiB of memory")
 	suite.NoRepeat(t, suite.Server)
@@ -128,7 +128,7 @@ hold: {max_wait: 5m}`, nodes.SentinelAddrs()[0], master, replica)})
 
 	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", h.Pid()))
 	peak := numberAfter(t, string(status), "VmHWM:") >> 10
-	if t.Logf("the peak is %d MiB", peak); peak >= 1024 {
+	if t.Logf("peak resident memory: %d MiB, want less than 1024", peak); peak >= 1024 {
 		t.Fail()
 	}
 }

@@ -63,7 +63,8 @@ func TestYieldWithoutVIPPrintsOneError(t *testing.T) {
 	}
 }
 
-// Only the outcome "done" is a success. If there is no outcome, the command must say so itself.
+// Only the outcome "done" is a success. If the response has no outcome, the command prints an error
+// of its own.
 func TestYieldSucceedsOnlyIfOutcomeIsDone(t *testing.T) {
 	for _, c := range []struct {
 		outcome string

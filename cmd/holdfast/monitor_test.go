@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A successor reports its own exit code. Its parent also gets the code, but may exit before
-// reporting it, and the first process would then exit with 1.
+// A successor reports its own exit code to the monitor process. Its parent also gets the code, but
+// may exit before reporting it, and the monitor would then exit with 1.
 func TestSuccessorReportsExitCodeToMonitor(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {

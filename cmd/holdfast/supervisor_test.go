@@ -55,7 +55,7 @@ func TestSocketActivationAndSupervisorNotifications(t *testing.T) {
 	}
 	defer socket.Close()
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), ln.Addr().String(), freeAddr(t), "")
-	early := p.dial(t) // before holdfast is starting
+	early := p.dial(t) // connects before holdfast starts
 	p.start(t, func(cmd *exec.Cmd) {
 		cmd.Args = append([]string{"sh", "-c", `LISTEN_PID=$$ exec "$0" "$@"`}, cmd.Args...)
 		cmd.Path, cmd.ExtraFiles = "/bin/sh", []*os.File{socket}
