@@ -30,63 +30,63 @@ func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
 	tlsListener := d.cfg.Listeners[0]
 	tlsListener.Address, tlsListener.TLS = "127.0.0.1:0", config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}
 	d.cfg.Listeners = append(d.cfg.Listeners, tlsListener)
-	r := d.startHoldfast()
-	r.waitForTrouble("certificate-expired", "TLS certificate expired")
-	r.waitForTrouble("sentinels-even", "4 Sentinels")
+	inst := d.startHoldfast()
+	inst.waitForTrouble("certificate-expired", "TLS certificate expired")
+	inst.waitForTrouble("sentinels-even", "4 Sentinels")
 	if err := os.WriteFile(ca.File("server.pem"), []byte("half a certif"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	r.waitForTrouble("certificate-unusable", "the previous one stays in use")
-	r.exhaustMaxclients()
+	inst.waitForTrouble("certificate-unusable", "the previous one stays in use")
+	inst.exhaustMaxclients()
 
 	// One Sentinel is pointed at another master, and two freeze.
-	host, port, _ := net.SplitHostPort(r.Nodes[1].Addr)
-	r.do(r.Sentinels[:1], "SENTINEL", "REMOVE", "mymaster")
-	r.do(r.Sentinels[:1], "SENTINEL", "MONITOR", "mymaster", host, port, "2")
-	r.waitForTrouble("sentinel-disagrees", r.Nodes[1].Addr)
-	for _, s := range r.Sentinels[2:] {
+	host, port, _ := net.SplitHostPort(inst.Nodes[1].Addr)
+	inst.do(inst.Sentinels[:1], "SENTINEL", "REMOVE", "mymaster")
+	inst.do(inst.Sentinels[:1], "SENTINEL", "MONITOR", "mymaster", host, port, "2")
+	inst.waitForTrouble("sentinel-disagrees", inst.Nodes[1].Addr)
+	for _, s := range inst.Sentinels[2:] {
 		if err := s.Freeze(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	r.waitForTrouble("sentinels-missing", "a failover needs 3")
+	inst.waitForTrouble("sentinels-missing", "a failover needs 3")
 }
 
 // exhaustMaxclients makes the master reject new connections twice: first before any client is
 // served, then while some clients share a connection and others need a dedicated one.
-func (r *instance) exhaustMaxclients() {
-	r.Helper()
-	admin := r.connect(r.Nodes[0].Addr)
+func (inst *instance) exhaustMaxclients() {
+	inst.Helper()
+	admin := inst.connect(inst.Nodes[0].Addr)
 	setMaxclients := func(clients string) {
 		if got := <-admin("CONFIG SET maxclients " + clients); got != "+OK\r\n" {
-			r.Fatal(got)
+			inst.Fatal(got)
 		}
 	}
-	address := r.proxy.Stats().Listeners[0].Address
+	address := inst.proxy.Stats().Listeners[0].Address
 	setMaxclients("1")
-	pong := r.connect(address)("PING")
-	r.waitForTrouble("clients-barred", "maxclients")
+	pong := inst.connect(address)("PING")
+	inst.waitForTrouble("clients-barred", "maxclients")
 	setMaxclients("1000")
 	if got := <-pong; got != "+PONG\r\n" {
-		r.Fatal(got)
+		inst.Fatal(got)
 	}
 	setMaxclients("1")
 	for range 4 { // more than the number of spare connections
-		r.connect(address)("BLPOP list 0")
+		inst.connect(address)("BLPOP list 0")
 	}
-	r.waitForTrouble("clients-unattached", "maxclients")
+	inst.waitForTrouble("clients-unattached", "maxclients")
 	setMaxclients("1000")
 }
 
 // connect dials address and returns a function that sends a command and delivers its reply on a
 // channel.
-func (r *instance) connect(address string) func(command string) (reply <-chan string) {
-	r.Helper()
+func (inst *instance) connect(address string) func(command string) (reply <-chan string) {
+	inst.Helper()
 	c, err := respclient.Dial(address, 0)
 	if err != nil {
-		r.Fatal(err)
+		inst.Fatal(err)
 	}
-	r.Cleanup(func() { c.Close() })
+	inst.Cleanup(func() { c.Close() })
 	return func(command string) <-chan string {
 		fmt.Fprint(c, command+"\r\n")
 		reply := make(chan string, 1)
@@ -101,29 +101,29 @@ func (r *instance) connect(address string) func(command string) (reply <-chan st
 // The Sentinels are reconfigured to monitor a Redis with unrelated data.
 func TestUnrelatedMasterIsReportedAsLineageBroken(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).startHoldfast()
+	inst := deploy(t, redistest.Options{Sentinels: 3, DownAfter: 30 * time.Second}).startHoldfast()
 	other := redistest.New(t, redistest.Options{}).Nodes
-	r.do(r.Nodes, "SET", "key", "ours")
-	r.do(other, "SET", "key", "theirs")
+	inst.do(inst.Nodes, "SET", "key", "ours")
+	inst.do(other, "SET", "key", "theirs")
 	host, port, _ := net.SplitHostPort(other[0].Addr)
-	r.do(r.Sentinels, "SENTINEL", "REMOVE", "mymaster")
-	r.do(r.Sentinels, "SENTINEL", "MONITOR", "mymaster", host, port, "2")
-	r.waitForTrouble("lineage-broken", other[0].Addr)
+	inst.do(inst.Sentinels, "SENTINEL", "REMOVE", "mymaster")
+	inst.do(inst.Sentinels, "SENTINEL", "MONITOR", "mymaster", host, port, "2")
+	inst.waitForTrouble("lineage-broken", other[0].Addr)
 }
 
 // Replicas and Sentinels are not reported while they switch to a new master.
 func TestNoReplicaTroublesRightAfterFailover(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).startHoldfast()
-	r.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "no troubles")
-	r.do(r.Sentinels[:1], "SENTINEL", "FAILOVER", "mymaster")
-	r.waitUntil(func(troubles []Trouble) bool {
+	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).startHoldfast()
+	inst.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "no troubles")
+	inst.do(inst.Sentinels[:1], "SENTINEL", "FAILOVER", "mymaster")
+	inst.waitUntil(func(troubles []Trouble) bool {
 		for _, trouble := range troubles {
 			if trouble.ID != "master-unserved" {
 				t.Fatal(trouble)
 			}
 		}
-		m := r.group.Stats().Masters[0]
+		m := inst.group.Stats().Masters[0]
 		for _, replica := range m.Replicas {
 			if replica.Address == m.View.Master {
 				t.Fatalf("%s is listed as its own replica", replica.Address)

@@ -34,39 +34,39 @@ func (d *deployment) startHoldfast() *instance {
 		d.Fatal(err)
 	}
 	d.Cleanup(h.Stop)
-	r := &instance{deployment: d, group: h.Group, proxy: h.Proxy}
-	r.poller = NewNodePoller(func() []sentinel.MasterStats { return r.group.Stats().Masters }, d.cfg)
-	r.waitUntil(func(troubles []Trouble) bool {
+	inst := &instance{deployment: d, group: h.Group, proxy: h.Proxy}
+	inst.poller = NewNodePoller(func() []sentinel.MasterStats { return inst.group.Stats().Masters }, d.cfg)
+	inst.waitUntil(func(troubles []Trouble) bool {
 		return !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.Unready })
 	}, "readiness")
-	return r
+	return inst
 }
 
 // troubles returns the current troubles, evaluated as if the time were now plus offset.
-func (r *instance) troubles(offset time.Duration) []Trouble {
-	now, proxyStats := time.Now(), r.proxy.Stats()
-	return r.history.SetSince(now, Snapshot{
-		Now: now.Add(offset), Sentinel: r.group.Stats(), Proxy: proxyStats, Nodes: r.poller.Nodes(),
-		TurnedAway: r.history.RecentIncrease(now, "turned away", proxyStats.TurnedAway),
+func (inst *instance) troubles(offset time.Duration) []Trouble {
+	now, proxyStats := time.Now(), inst.proxy.Stats()
+	return inst.history.SetSince(now, Snapshot{
+		Now: now.Add(offset), Sentinel: inst.group.Stats(), Proxy: proxyStats, Nodes: inst.poller.Nodes(),
+		TurnedAway: inst.history.RecentIncrease(now, "turned away", proxyStats.TurnedAway),
 	}.Troubles())
 }
 
 // waitUntil waits until the troubles satisfy cond. what describes cond in the failure message.
-func (r *instance) waitUntil(cond func([]Trouble) bool, what string) {
-	r.Helper()
+func (inst *instance) waitUntil(cond func([]Trouble) bool, what string) {
+	inst.Helper()
 	var troubles []Trouble
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if troubles = r.troubles(0); cond(troubles) {
+		if troubles = inst.troubles(0); cond(troubles) {
 			return
 		}
 	}
-	r.Fatalf("timed out waiting for %s; troubles:\n%s", what, Format(troubles))
+	inst.Fatalf("timed out waiting for %s; troubles:\n%s", what, Format(troubles))
 }
 
 // waitForTrouble waits for a trouble with the given ID whose text contains substr.
-func (r *instance) waitForTrouble(id ID, substr string) (found Trouble) {
-	r.Helper()
-	r.waitUntil(func(troubles []Trouble) bool {
+func (inst *instance) waitForTrouble(id ID, substr string) (found Trouble) {
+	inst.Helper()
+	inst.waitUntil(func(troubles []Trouble) bool {
 		i := slices.IndexFunc(troubles, func(t Trouble) bool { return t.ID == id && strings.Contains(t.Text, substr) })
 		if i >= 0 {
 			found = troubles[i]
@@ -80,19 +80,19 @@ func (r *instance) waitForTrouble(id ID, substr string) (found Trouble) {
 // failover. The start time of the outage stays the same across failover attempts.
 func TestOutageWithoutPromotableReplicaIsExplained(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3, FailoverTimeout: time.Second, Args: []string{"--replica-priority", "0"}}).startHoldfast()
-	r.waitForTrouble("promotion-impossible", "replica-priority 0")
+	inst := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3, FailoverTimeout: time.Second, Args: []string{"--replica-priority", "0"}}).startHoldfast()
+	inst.waitForTrouble("promotion-impossible", "replica-priority 0")
 	killed := time.Now()
-	r.Nodes[0].Kill()
-	first := r.waitForTrouble("master-unserved", r.Nodes[0].Addr)
-	r.waitForTrouble("failover-abandoned", "because no replica is eligible")
-	if current := r.waitForTrouble("master-unserved", ""); !current.Since.Equal(first.Since) || current.Since.Before(killed) {
+	inst.Nodes[0].Kill()
+	first := inst.waitForTrouble("master-unserved", inst.Nodes[0].Addr)
+	inst.waitForTrouble("failover-abandoned", "because no replica is eligible")
+	if current := inst.waitForTrouble("master-unserved", ""); !current.Since.Equal(first.Since) || current.Since.Before(killed) {
 		t.Errorf("Since = %v, want the initial value %v, after the kill", current.Since, first.Since)
 	}
-	if since := r.group.Stats().Masters[0].Unserved; since.Before(killed) {
+	if since := inst.group.Stats().Masters[0].Unserved; since.Before(killed) {
 		t.Errorf("outage starts at %v, before the kill at %v", since, killed)
 	}
-	late := r.troubles(time.Minute)
+	late := inst.troubles(time.Minute)
 	if !slices.ContainsFunc(late, func(t Trouble) bool { return t.ID == "master-stuck" }) {
 		t.Errorf("no master-stuck trouble after a minute:\n%s", Format(late))
 	}
@@ -101,37 +101,37 @@ func TestOutageWithoutPromotableReplicaIsExplained(t *testing.T) {
 // Servers freeze, restart or change their password while holdfast is serving.
 func TestServerFailuresAreReportedWhileServing(t *testing.T) {
 	t.Parallel()
-	r := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 20 * time.Second, Password: "secret"}).startHoldfast()
-	if wait := r.proxy.Stats().Masters[0].MaxWait; wait != 35 {
+	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 20 * time.Second, Password: "secret"}).startHoldfast()
+	if wait := inst.proxy.Stats().Masters[0].MaxWait; wait != 35 {
 		t.Errorf("MaxWait = %v s, want 35 for a down-after of 20 s", wait)
 	}
-	if err := r.Sentinels[2].Freeze(); err != nil {
+	if err := inst.Sentinels[2].Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.Nodes[1].Freeze(); err != nil {
+	if err := inst.Nodes[1].Freeze(); err != nil {
 		t.Fatal(err)
 	}
-	r.do(r.Nodes[:1], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "60")
-	r.do(r.Nodes[2:], "REPLICAOF", "NO", "ONE")
-	host, port, _ := net.SplitHostPort(r.Nodes[0].Addr)
-	r.do(r.Nodes[2:], "REPLICAOF", host, port)
-	r.waitForTrouble("replica-syncing", r.Nodes[2].Addr)
-	r.waitForTrouble("sentinel-unheard", r.Sentinels[2].Addr)
-	r.waitForTrouble("replica-lagging", r.Nodes[1].Addr)
-	if err := r.Sentinels[2].Thaw(); err != nil {
+	inst.do(inst.Nodes[:1], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "60")
+	inst.do(inst.Nodes[2:], "REPLICAOF", "NO", "ONE")
+	host, port, _ := net.SplitHostPort(inst.Nodes[0].Addr)
+	inst.do(inst.Nodes[2:], "REPLICAOF", host, port)
+	inst.waitForTrouble("replica-syncing", inst.Nodes[2].Addr)
+	inst.waitForTrouble("sentinel-unheard", inst.Sentinels[2].Addr)
+	inst.waitForTrouble("replica-lagging", inst.Nodes[1].Addr)
+	if err := inst.Sentinels[2].Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	r.waitForTrouble("sentinel-tilt", r.Sentinels[2].Addr)
+	inst.waitForTrouble("sentinel-tilt", inst.Sentinels[2].Addr)
 
-	r.do(r.Nodes[:1], "SET", "key", "value")
-	r.waitUntil(func([]Trouble) bool { return r.group.Stats().Masters[0].Keys == 1 }, "the master's key count")
-	r.Nodes[0].Kill()
-	if err := r.Nodes[0].Restart(t.Context(), redistest.WipeData); err != nil {
+	inst.do(inst.Nodes[:1], "SET", "key", "value")
+	inst.waitUntil(func([]Trouble) bool { return inst.group.Stats().Masters[0].Keys == 1 }, "the master's key count")
+	inst.Nodes[0].Kill()
+	if err := inst.Nodes[0].Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
-	r.waitForTrouble("data-lost", "restarted with an older or empty data set (1 time ")
-	r.do(r.Nodes[:1], "CONFIG", "SET", "requirepass", "newer")
-	r.waitForTrouble("login-refused", "cannot verify the node's role")
+	inst.waitForTrouble("data-lost", "restarted with an older or empty data set (1 time ")
+	inst.do(inst.Nodes[:1], "CONFIG", "SET", "requirepass", "newer")
+	inst.waitForTrouble("login-refused", "cannot verify the node's role")
 }
 
 // Clients pin their connections and then exceed limits.max_clients.
@@ -139,19 +139,19 @@ func TestClientLimitAndPinnedClientsAreReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1}, "drain: {timeout: 0}")
 	d.cfg.Limits.MaxClients = 14
-	r := d.startHoldfast()
-	address := r.proxy.Stats().Listeners[0].Address
+	inst := d.startHoldfast()
+	address := inst.proxy.Stats().Listeners[0].Address
 	for range 12 {
-		if got := <-r.connect(address)("CLIENT NO-EVICT on"); got != "+OK\r\n" {
+		if got := <-inst.connect(address)("CLIENT NO-EVICT on"); got != "+OK\r\n" {
 			t.Fatal(got)
 		}
 	}
-	r.waitForTrouble("clients-pinned", "12 of 12 clients")
-	r.waitForTrouble("bound-near", "limits.max_clients")
+	inst.waitForTrouble("clients-pinned", "12 of 12 clients")
+	inst.waitForTrouble("bound-near", "limits.max_clients")
 	for range 5 {
-		r.connect(address)
+		inst.connect(address)
 	}
-	r.waitForTrouble("clients-turned-away", "3 clients")
+	inst.waitForTrouble("clients-turned-away", "3 clients")
 }
 
 // Two replicas with different priorities die. One listener serves only replicas, and another needs
@@ -164,12 +164,12 @@ func TestLossOfAllReplicasIsReported(t *testing.T) {
 	d.cfg.Listeners[0].Acknowledge = 1
 	d.cfg.Listeners = append(d.cfg.Listeners, replicaListener)
 	d.do(d.Nodes[1:2], "CONFIG", "SET", "replica-priority", "1")
-	r := d.startHoldfast()
-	r.waitForTrouble("acknowledge-unequal", "only 1 must confirm")
-	r.Nodes[1].Kill()
-	r.Nodes[2].Kill()
-	r.waitForTrouble("replicas-unserved", "role: replica")
-	r.waitForTrouble("acknowledge-short", "has 0 linked replicas")
+	inst := d.startHoldfast()
+	inst.waitForTrouble("acknowledge-unequal", "only 1 must confirm")
+	inst.Nodes[1].Kill()
+	inst.Nodes[2].Kill()
+	inst.waitForTrouble("replicas-unserved", "role: replica")
+	inst.waitForTrouble("acknowledge-short", "has 0 linked replicas")
 }
 
 // The master, or something on the way to it, sends a reply that belongs to no command.
@@ -182,12 +182,12 @@ func TestUnexpectedReplyIsReported(t *testing.T) {
 	}
 	t.Cleanup(relay.Close)
 	d.cfg.Sentinel.AddressMap = map[string]string{d.Nodes[0].Addr: relay.Addr()}
-	r := d.startHoldfast()
-	if got := <-r.connect(r.proxy.Stats().Listeners[0].Address)("WATCH key"); got != "+OK\r\n" {
+	inst := d.startHoldfast()
+	if got := <-inst.connect(inst.proxy.Stats().Listeners[0].Address)("WATCH key"); got != "+OK\r\n" {
 		t.Fatal(got)
 	}
 	relay.Inject("+a reply to nobody\r\n")
-	r.waitForTrouble("reply-unexpected", "no client was waiting for")
+	inst.waitForTrouble("reply-unexpected", "no client was waiting for")
 }
 
 // The old master restarts with a data set that differs from the new master's.
@@ -195,15 +195,15 @@ func TestDivergedOldMasterIsReported(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	d.cfg.Failover.DemoteOldMaster = true
-	r := d.startHoldfast()
-	old := r.Nodes[0]
+	inst := d.startHoldfast()
+	old := inst.Nodes[0]
 	old.Kill()
-	r.waitUntil(func([]Trouble) bool {
-		v := r.group.Stats().Masters[0].View
+	inst.waitUntil(func([]Trouble) bool {
+		v := inst.group.Stats().Masters[0].View
 		return v.Serving() && v.Master != old.Addr
 	}, "a new master")
 	if err := old.Restart(t.Context(), redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
-	r.waitForTrouble("old-master-diverged", old.Addr)
+	inst.waitForTrouble("old-master-diverged", old.Addr)
 }

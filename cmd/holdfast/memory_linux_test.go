@@ -29,7 +29,7 @@ func numberAfter(t *testing.T, text, name string) int64 {
 	return int64(min(n, 1<<62))
 }
 
-func TestMemoryLimitIsSetUnlessGOMEMLIMITIs(t *testing.T) {
+func TestGOMEMLIMITOverridesAutomaticMemoryLimit(t *testing.T) {
 	t.Parallel()
 	for value, want := range map[string][2]int64{"": {1, 900 * mib}, "3GiB": {3 << 30, 3 << 30}, "off": {1 << 62, 1 << 62}} {
 		h := rig.New(t, rig.Options{Env: []string{"GOMEMLIMIT=" + value},
