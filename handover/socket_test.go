@@ -35,8 +35,10 @@ type testConn struct {
 func newTestConn(t *testing.T, addr string, sysctls ...string) *testConn {
 	tc := &testConn{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
 	for _, h := range append(tc.net.Nodes, tc.net.Client) {
-		for _, o := range sysctls {
-			tc.must(h.InNamespace(func() error { return os.WriteFile("/proc/sys/net/ipv4/"+o[:len(o)-2], []byte(o[len(o)-1:]), 0o644) }))
+		for _, sysctl := range sysctls {
+			tc.must(h.InNamespace(func() error {
+				return os.WriteFile("/proc/sys/net/ipv4/"+sysctl[:len(sysctl)-2], []byte(sysctl[len(sysctl)-1:]), 0o644)
+			}))
 		}
 	}
 	tc.changeAddr("add")
@@ -169,7 +171,7 @@ func randomBytes(size int) []byte {
 
 // A connection migrates back and forth with data in all queues, and no byte is lost, duplicated or
 // changed.
-func TestConnectionMigrates(t *testing.T) {
+func TestConnectionMigratesWithQueuedData(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		addr    string

@@ -12,7 +12,7 @@ import (
 )
 
 // A recurring error must have the same text each time, or each occurrence would be logged as new.
-func TestStripAddrs(t *testing.T) {
+func TestStripAddrsReturnsBareCause(t *testing.T) {
 	cause := errors.New("reset")
 	read := &net.OpError{Op: "read", Net: "tcp", Source: &net.TCPAddr{Port: 50123}, Err: cause}
 	if got := StripAddrs(fmt.Errorf("wrapped: %w", read)); got != cause {
@@ -25,7 +25,7 @@ func TestStripAddrs(t *testing.T) {
 }
 
 // Errors are classified by what they imply about the server.
-func TestErrorKinds(t *testing.T) {
+func TestErrorsAreClassifiedAsUnreachableOrClosed(t *testing.T) {
 	for _, errno := range unreachableErrnos {
 		if err := (&net.OpError{Op: "dial", Err: errno}); !IsUnreachable(err) || IsConnClosed(err) {
 			t.Errorf("%v: want unreachable only", err)

@@ -140,7 +140,7 @@ func FuzzReplies(f *testing.F) {
 
 // The size limit alone is not enough, because parsed entries take up to fifty times their wire
 // size.
-func TestEntriesAreBounded(t *testing.T) {
+func TestReplyEntryCountIsBounded(t *testing.T) {
 	var info strings.Builder
 	for i := range maxEntries + 1 {
 		fmt.Fprintf(&info, "%d:\r\n", i)

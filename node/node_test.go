@@ -12,7 +12,7 @@ import (
 
 // A real server reports its role, returns one result per command of a transaction, and reports why
 // a transaction failed.
-func TestConnWithRealServer(t *testing.T) {
+func TestConnRunsCommandsOnRealServer(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Password: "secret"})
 	err := plaintextServers().WithConn(t.Context(), c.Nodes[0].Addr, config.Login{Password: "secret"}, testTimeout, func(c *Conn) error {
 		if role := c.Greeting.Role(); role != "master" {
@@ -49,7 +49,7 @@ func TestConnWithRealServer(t *testing.T) {
 }
 
 // Login falls back to AUTH on servers that do not support HELLO.
-func TestLoginWithoutHello(t *testing.T) {
+func TestLoginFallsBackToAuthWithoutHello(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
 	n.RequireAuth("", "secret")

@@ -61,14 +61,14 @@ func isTimeout(err error) bool {
 
 // CatchUp waits until pending events are processed. The wait has a timeout, and is skipped for a
 // while after it times out.
-func TestCatchUp(t *testing.T) {
+func TestCatchUpWaitsForPendingEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pending atomic.Bool
-		d := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
-		d.hasPendingEvents = pending.Load
+		tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
+		tr.hasPendingEvents = pending.Load
 		timeCatchUp := func() time.Duration {
 			start := time.Now()
-			d.CatchUp()
+			tr.CatchUp()
 			return time.Since(start)
 		}
 		if took := timeCatchUp(); took != 0 {
@@ -90,7 +90,7 @@ func TestCatchUp(t *testing.T) {
 		if took := timeCatchUp(); took < catchUpTimeout {
 			t.Errorf("CatchUp took %v after the backoff, want catchUpTimeout", took)
 		}
-		if n := d.catchUpTimeouts.Load(); n != 2 {
+		if n := tr.catchUpTimeouts.Load(); n != 2 {
 			t.Errorf("catchUpTimeouts = %d, want 2", n)
 		}
 	})
@@ -100,11 +100,11 @@ func TestCatchUp(t *testing.T) {
 // Sentinel connection may have been closed in the meantime.
 func TestViewIsStaleAfterProcessStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		d := newTestTracker(t)
-		d.hasPendingEvents = func() bool { return false }
-		d.reportAll(nodeA, 1, "master")
+		tr := newTestTracker(t)
+		tr.hasPendingEvents = func() bool { return false }
+		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		if now := time.Now(); d.isViewStale(now) || !d.isViewStale(now.Add(d.machine.opts.stallThreshold()+time.Millisecond)) {
+		if now := time.Now(); tr.isViewStale(now) || !tr.isViewStale(now.Add(tr.machine.opts.stallThreshold()+time.Millisecond)) {
 			t.Error("want isViewStale to be true only after stallThreshold")
 		}
 	})

@@ -15,7 +15,7 @@ import (
 
 // After a planned failover, holdfast demotes the old master as soon as all Sentinels agree, and
 // leaves Sentinel nothing to correct.
-func TestDemote(t *testing.T) {
+func TestOldMasterIsDemotedAfterPlannedFailover(t *testing.T) {
 	ctx, c, f, old, _ := startCluster(t, redistest.Options{Password: "secret"},
 		func(_ *config.Sentinel, fo *config.Failover) {
 			fo.Release, fo.DemoteOldMaster = config.Promoted, true
@@ -154,10 +154,10 @@ func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
 
 // A node that is already a replica is left unchanged, and a failed demotion is reported as an
 // error.
-func TestDemoteOutcomes(t *testing.T) {
+func TestDemoteSkipsReplicaAndReportsErrors(t *testing.T) {
 	for _, c := range []struct {
 		name        string
-		set         func(*redistest.ScriptedNode)
+		setup       func(*redistest.ScriptedNode)
 		wantDemoted bool
 		wantErr     bool
 	}{
@@ -175,7 +175,7 @@ func TestDemoteOutcomes(t *testing.T) {
 			n := redistest.NewScriptedNode(t)
 			replica := redistest.NewScriptedNode(t)
 			n.Update(func(st *redistest.NodeState) { st.RunID = "r1" })
-			c.set(n)
+			c.setup(n)
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
 			out := p.demote(t.Context(), demotion{oldMaster: n.Addr(), newMaster: replica.Addr(), announcedMaster: "10.0.0.9:6379", runID: "r1"})
 			if out.demoted != c.wantDemoted || (out.err != nil) != c.wantErr {
@@ -189,7 +189,7 @@ func TestDemoteOutcomes(t *testing.T) {
 }
 
 // Each failed safety check prevents the demotion, and so preserves the old master's data.
-func TestDemotionSafetyChecks(t *testing.T) {
+func TestFailedSafetyCheckPreventsDemotion(t *testing.T) {
 	d := demotion{oldMaster: "A", newMaster: "B", runID: "r1", ackedOffset: 100}
 	for _, c := range []struct {
 		name   string

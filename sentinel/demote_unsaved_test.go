@@ -15,7 +15,7 @@ import (
 
 // If CONFIG REWRITE fails, the node is still demoted, its subscribers are disconnected, and a
 // warning is logged.
-func TestDemotionThatCannotBeSaved(t *testing.T) {
+func TestDemotionWarnsIfConfigRewriteFails(t *testing.T) {
 	skipIfShort(t)
 	for reason, args := range map[string][]string{
 		"without a config file": nil,
@@ -43,8 +43,8 @@ func TestDemotionThatCannotBeSaved(t *testing.T) {
 			conf.Timeout = config.Duration(testTimeout)
 			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
 			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).runID})
-			if now := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || now.status != statusReplica {
-				t.Fatalf("%+v; %s", out, now.reason)
+			if after := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || after.status != statusReplica {
+				t.Fatalf("%+v; %s", out, after.reason)
 			}
 			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), reason) {
 				t.Fatalf("log = %q, want a warning that the demotion is not saved", &log)

@@ -15,7 +15,7 @@ import (
 	"holdfast/config"
 )
 
-func TestDeprecatedErrorFunctions(t *testing.T) {
+func TestDeprecatedErrorFunctionsStillWork(t *testing.T) {
 	cause := errors.New("reset")
 	if got := Bare(fmt.Errorf("wrapped: %w", &net.OpError{Op: "read", Net: "tcp", Err: cause})); got != cause {
 		t.Errorf("Bare: %v", got)
@@ -26,7 +26,7 @@ func TestDeprecatedErrorFunctions(t *testing.T) {
 	}
 }
 
-func TestDeprecatedStatsFields(t *testing.T) {
+func TestDeprecatedStatsFieldsMirrorNewOnes(t *testing.T) {
 	reports := []Report{{Name: "mymaster", Known: true, Epoch: 7}}
 	want := SentinelStats{ErrorCount: 5, Errors: 5, Masters: reports, Says: reports}
 
@@ -46,7 +46,7 @@ func TestDeprecatedStatsFields(t *testing.T) {
 	}
 }
 
-func TestDeprecatedLogKey(t *testing.T) {
+func TestFailoverLogKeepsDeprecatedKey(t *testing.T) {
 	var out strings.Builder
 	log := zerolog.New(&out)
 	log.Info().Dict("failover", failoverLogFields(Failover{Why: "elected"})).Send()

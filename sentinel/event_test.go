@@ -4,7 +4,7 @@ import (
 	"testing"
 )
 
-func TestParseEvent(t *testing.T) {
+func TestParseEventHandlesValidAndMalformedPayloads(t *testing.T) {
 	for _, c := range []struct {
 		channel, payload string
 		want             event
@@ -38,7 +38,7 @@ func TestParseEvent(t *testing.T) {
 	}
 }
 
-func TestWhichEventsFence(t *testing.T) {
+func TestOnlyImminentPromotionEventsFence(t *testing.T) {
 	for kind, want := range map[string]bool{
 		"+elected-leader":                      true,
 		"+failover-state-select-slave":         true,

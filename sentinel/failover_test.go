@@ -40,25 +40,25 @@ func defaultConfig(addrs []string) (config.Sentinel, config.Failover) {
 }
 
 // startGroup runs a Group until the test ends.
-func startGroup(t *testing.T, s config.Sentinel, f config.Failover, login config.Login, d dialer) *testGroup {
+func startGroup(t *testing.T, conf config.Sentinel, fo config.Failover, login config.Login, dial dialer) *testGroup {
 	t.Helper()
 	log := zerolog.New(zerolog.NewTestWriter(t))
 	masters := map[string]config.Login{"mymaster": login}
-	fl := &testGroup{T: t, group: New(s, f, masters, config.ClientTLS{}, log)}
-	if d != nil {
-		fl.group = newGroup(s, f, masters, config.ClientTLS{}, log, d)
+	f := &testGroup{T: t, group: New(conf, fo, masters, config.ClientTLS{}, log)}
+	if dial != nil {
+		f.group = newGroup(conf, fo, masters, config.ClientTLS{}, log, dial)
 	}
-	fl.tracker = fl.group.Tracker("mymaster")
-	fl.views = []*View{fl.tracker.View()}
+	f.tracker = f.group.Tracker("mymaster")
+	f.views = []*View{f.tracker.View()}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { fl.group.Run(ctx) })
-	running.Go(func() { fl.recordViews(ctx) })
+	running.Go(func() { f.group.Run(ctx) })
+	running.Go(func() { f.recordViews(ctx) })
 	t.Cleanup(func() {
 		cancel()
 		running.Wait()
 	})
-	return fl
+	return f
 }
 
 // recordViews records Views as they are published, so that tests can inspect those between two
@@ -163,16 +163,16 @@ func startCluster(t *testing.T, o redistest.Options, change func(*config.Sentine
 	c := redistest.New(t, o)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*testTimeout)
 	t.Cleanup(cancel)
-	s, fo := defaultConfig(c.SentinelAddrs()[:1]) // the others are discovered
-	s.Password = config.Secret(o.SentinelPassword)
+	conf, fo := defaultConfig(c.SentinelAddrs()[:1]) // the others are discovered
+	conf.Password = config.Secret(o.SentinelPassword)
 	if change != nil {
-		change(&s, &fo)
+		change(&conf, &fo)
 	}
 	var dial dialer
 	if host := c.Endpoint(); host != nil {
 		dial = host.DialContext
 	}
-	f := startGroup(t, s, fo, config.Login{Password: config.Secret(o.Password)}, dial)
+	f := startGroup(t, conf, fo, config.Login{Password: config.Secret(o.Password)}, dial)
 	master, err := c.Master(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func awaitDemotion(ctx context.Context, t *testing.T, old *redistest.Node) {
 
 // A planned failover fences the old master before the promotion. Only the new master is served
 // afterwards, although the old one reports role:master for ten more seconds.
-func TestPlannedFailover(t *testing.T) {
+func TestPlannedFailoverFencesBeforePromotion(t *testing.T) {
 	for _, release := range []config.Release{config.Promoted, config.Confirmed} {
 		t.Run(string(release), func(t *testing.T) {
 			ctx, c, f, old, before := startCluster(t, redistest.Options{Password: "secret", SentinelPassword: "quiet"},
@@ -212,17 +212,17 @@ func TestPlannedFailover(t *testing.T) {
 			if err := c.Failover(ctx); err != nil {
 				t.Fatal(err)
 			}
-			addr, promoted := awaitPromotion(ctx, c, old)
+			addr, promotedAt := awaitPromotion(ctx, c, old)
 			after := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 			if after.Master != addr || !after.Proven || after.RunID == "" || after.Epoch <= before.Epoch {
 				t.Errorf("View = %+v, want the promoted node %s, verified and in a newer epoch", after, addr)
 			}
 			fence := f.viewsFrom(before.Seq + 1)[0]
-			if fence.State != Fenced || fence.Master != old.Addr || !fence.Since.Before(promoted) {
-				t.Errorf("not fenced before the promotion: %+v, promoted %v", fence, promoted)
+			if fence.State != Fenced || fence.Master != old.Addr || !fence.Since.Before(promotedAt) {
+				t.Errorf("not fenced before the promotion: %+v, promoted %v", fence, promotedAt)
 			}
 			t.Logf("%s, after SENTINEL FAILOVER: fenced %v, promotion seen %v, serving %v", release,
-				fence.Since.Sub(requestedAt), promoted.Sub(requestedAt), after.Since.Sub(requestedAt))
+				fence.Since.Sub(requestedAt), promotedAt.Sub(requestedAt), after.Since.Sub(requestedAt))
 			if release == config.Promoted {
 				awaitDemotion(ctx, t, old)
 			}
@@ -240,7 +240,7 @@ func TestPlannedFailover(t *testing.T) {
 
 // A killed master is detected immediately. It is not served when it restarts empty and reports
 // role:master.
-func TestMasterCrash(t *testing.T) {
+func TestCrashedMasterIsNotServedUntilReelected(t *testing.T) {
 	ctx, c, f, old, before := startCluster(t, redistest.Options{}, nil)
 	old.Kill()
 	f.tracker.Doubt(before, "connection reset")
@@ -309,7 +309,7 @@ func replyFields(reply any) map[string]string {
 
 // A frozen master is replaced when the Sentinels fail over. After it thaws it reports role:master
 // for ten seconds, but is not served.
-func TestFrozenMaster(t *testing.T) {
+func TestFrozenMasterIsNotServedAfterFailover(t *testing.T) {
 	ctx, _, f, old, before := startCluster(t, redistest.Options{}, nil)
 	if err := old.Freeze(); err != nil {
 		t.Fatal(err)
@@ -365,7 +365,7 @@ func TestSentinelsKilled(t *testing.T) {
 // The leader dies right after the promotion, before it informs the other Sentinels. With release:
 // promoted, holdfast first serves the promoted node, and then returns to the old master that the
 // other Sentinels still report.
-func TestLeaderDiesAfterPromotion(t *testing.T) {
+func TestOldMasterIsServedAgainIfLeaderDiesAfterPromotion(t *testing.T) {
 	ctx, c, f, old, before := startCluster(t, redistest.Options{FailoverTimeout: time.Minute},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.Release = config.Promoted })
 	if _, err := c.Sentinels[0].Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {
@@ -381,8 +381,8 @@ func TestLeaderDiesAfterPromotion(t *testing.T) {
 	}
 }
 
-// TestLogins covers missing, wrong and changed passwords for Sentinels and nodes.
-func TestLogins(t *testing.T) {
+// TestGroupHandlesMissingWrongAndChangedPasswords covers missing, wrong and changed passwords for Sentinels and nodes.
+func TestGroupHandlesMissingWrongAndChangedPasswords(t *testing.T) {
 	skipIfShort(t)
 	c := redistest.New(t, redistest.Options{Sentinels: 1, Password: "secret", SentinelPassword: "quiet"})
 	conf, fo := defaultConfig(c.SentinelAddrs())

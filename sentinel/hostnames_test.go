@@ -45,12 +45,12 @@ type mockConn struct {
 
 func (c *mockConn) RemoteAddr() net.Addr { return c.remote }
 
-func (c *mockConn) Write(b []byte) (int, error) {
+func (c *mockConn) Write(resolver []byte) (int, error) {
 	select {
 	case <-c.dropped:
-		return len(b), nil
+		return len(resolver), nil
 	default:
-		return c.Conn.Write(b)
+		return c.Conn.Write(resolver)
 	}
 }
 
@@ -81,24 +81,24 @@ func (n *mockNetwork) lookup(_ context.Context, host string) ([]netip.Addr, erro
 func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 	ip, port, _ := net.SplitHostPort(addr)
 	n.mu.Lock()
-	open := n.reachable[ip]
+	reachable := n.reachable[ip]
 	n.mu.Unlock()
-	if !open && n.dropPackets {
+	if !reachable && n.dropPackets {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if !open {
+	if !reachable {
 		return nil, syscall.ECONNREFUSED
 	}
 	c, err := new(net.Dialer).DialContext(ctx, "tcp", "127.0.0.1:"+port)
 	if err != nil {
 		return nil, err
 	}
-	r := &mockConn{c, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), make(chan struct{})}
+	conn := &mockConn{c, net.TCPAddrFromAddrPort(netip.MustParseAddrPort(addr)), make(chan struct{})}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.conns[ip] = append(n.conns[ip], r)
-	return r, nil
+	n.conns[ip] = append(n.conns[ip], conn)
+	return conn, nil
 }
 
 // startGroup runs a Group on this network. Cached DNS results never expire, so only a failure can
@@ -135,8 +135,8 @@ func withHost(host, addr string) string {
 
 // announceAs makes the Sentinels announce the server at addr under host. If change is not nil, it
 // is applied to each matching peer or replica.
-func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
-	for _, sentinel := range s.sentinels {
+func (cluster *mockCluster) announceAs(addr, host string, change func(*redistest.PeerState)) {
+	for _, sentinel := range cluster.sentinels {
 		sentinel.Update(func(st *redistest.SentinelState) {
 			m := st.Masters["mymaster"]
 			if withHost(host, m.Addr) == withHost(host, addr) {
@@ -156,38 +156,38 @@ func (s *mockCluster) announceAs(addr, host string, change func(*redistest.PeerS
 }
 
 func TestMovedSentinelIsFoundByItsName(t *testing.T) {
-	for _, how := range []string{"configured", "alone", "discovered", "mapped", "new id", "unresolved at first"} {
-		for _, old := range []string{"refuses", "is silent"} {
-			t.Run(how+", the old address "+old, func(t *testing.T) {
+	for _, setup := range []string{"configured", "alone", "discovered", "mapped", "new id", "unresolved at first"} {
+		for _, oldAddrBehaviour := range []string{"refuses", "is silent"} {
+			t.Run(setup+", the old address "+oldAddrBehaviour, func(t *testing.T) {
 				count := 3
-				if how == "alone" {
+				if setup == "alone" {
 					count = 1
 				}
-				s, n := newMockCluster(t, count), newMockNetwork()
-				n.dropPackets = old == "is silent"
-				moving := s.sentinels[count-1]
-				s.announceAs(moving.Addr(), "pod.test", nil)
-				conf, fo := fastConfig(s, count-1)
-				switch how {
+				cluster, n := newMockCluster(t, count), newMockNetwork()
+				n.dropPackets = oldAddrBehaviour == "is silent"
+				moving := cluster.sentinels[count-1]
+				cluster.announceAs(moving.Addr(), "pod.test", nil)
+				conf, fo := fastConfig(cluster, count-1)
+				switch setup {
 				case "alone":
 					conf.Timeout = config.Duration(2 * time.Second)
 					fallthrough
 				case "configured":
 					conf.Addresses = append(conf.Addresses, withHost("pod.test", moving.Addr()))
 				case "mapped":
-					s.announceAs(moving.Addr(), "inner.test", nil)
+					cluster.announceAs(moving.Addr(), "inner.test", nil)
 					conf.AddressMap = map[string]string{"inner.test": "pod.test"}
 				}
-				if how != "unresolved at first" {
+				if setup != "unresolved at first" {
 					n.moveHost("pod.test", "127.0.0.2")
 				}
 				f := n.startGroup(t, conf, fo, config.ClientTLS{})
-				if f.awaitServing(s.master.Addr()); how != "unresolved at first" {
+				if f.awaitServing(cluster.master.Addr()); setup != "unresolved at first" {
 					f.awaitSubscribed(count)
 				}
-				if how == "new id" {
+				if setup == "new id" {
 					moving.Update(func(st *redistest.SentinelState) { st.ID = "new" })
-					s.announceAs(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
+					cluster.announceAs(moving.Addr(), "pod.test", func(p *redistest.PeerState) { p.ID = "new" })
 				}
 				n.moveHost("pod.test", "127.0.0.3")
 				eventually(t, "the Sentinel is polled and subscribed to at the new address", func() bool {
@@ -203,34 +203,34 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 }
 
 func TestMovedNodeIsFoundByItsName(t *testing.T) {
-	for _, old := range []string{"refuses", "is silent"} {
-		t.Run("the old address "+old, func(t *testing.T) {
-			s, n := newMockCluster(t, 3), newMockNetwork()
-			n.dropPackets = old == "is silent"
-			replica := s.addReplica(t, nil)
-			s.announceAs(s.master.Addr(), "master.test", nil)
-			s.announceAs(replica, "replica.test", nil)
+	for _, oldAddrBehaviour := range []string{"refuses", "is silent"} {
+		t.Run("the old address "+oldAddrBehaviour, func(t *testing.T) {
+			cluster, n := newMockCluster(t, 3), newMockNetwork()
+			n.dropPackets = oldAddrBehaviour == "is silent"
+			replica := cluster.addReplica(t, nil)
+			cluster.announceAs(cluster.master.Addr(), "master.test", nil)
+			cluster.announceAs(replica, "replica.test", nil)
 			n.moveHost("master.test", "127.0.0.2")
 			n.moveHost("replica.test", "127.0.0.3")
-			conf, fo := fastConfig(s, 3)
+			conf, fo := fastConfig(cluster, 3)
 			f := n.startGroup(t, conf, fo, config.ClientTLS{})
-			f.awaitServing(withHost("127.0.0.2", s.master.Addr()))
+			f.awaitServing(withHost("127.0.0.2", cluster.master.Addr()))
 			n.moveHost("master.test", "127.0.0.4")
-			f.awaitServing(withHost("127.0.0.4", s.master.Addr()))
+			f.awaitServing(withHost("127.0.0.4", cluster.master.Addr()))
 
 			n.moveHost("replica.test", "127.0.0.5")
-			s.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "slave,disconnected" })
+			cluster.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "slave,disconnected" })
 			eventually(t, "the replica has its new address", func() bool {
 				all := f.tracker.View().Replicas()
 				return len(all) == 1 && all[0].Address == withHost("127.0.0.5", replica)
 			})
 
 			// This time only its promotion reveals that it has moved.
-			s.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "" })
+			cluster.announceAs(replica, "replica.test", func(p *redistest.PeerState) { p.Flags = "" })
 			polls := f.group.Stats().Sentinels[0].Polls
 			eventually(t, "the Sentinel is polled again", func() bool { return f.group.Stats().Sentinels[0].Polls > polls+2 })
 			n.moveHost("replica.test", "127.0.0.6")
-			for _, sentinel := range s.sentinels {
+			for _, sentinel := range cluster.sentinels {
 				sentinel.SwitchMaster("mymaster", withHost("replica.test", replica), 2)
 			}
 			f.await("at the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
@@ -245,12 +245,12 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := newMockNetwork()
 			n.moveHost("db", ip)
-			b := newAddrResolver(nil, n.lookup)
+			resolver := newAddrResolver(nil, n.lookup)
 			count := func(d time.Duration) int {
 				clear(n.lookups)
 				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // synctest's fake clock
-					_, _ = b.resolveMaster(t.Context(), "db", "1")
-					b.refresh("10.0.0.1:1")
+					_, _ = resolver.resolveMaster(t.Context(), "db", "1")
+					resolver.refresh("10.0.0.1:1")
 					synctest.Wait()
 				}
 				return n.lookups["db"]
@@ -266,7 +266,7 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 	}
 }
 
-func TestSentinelCountsOnce(t *testing.T) {
+func TestSentinelWithSeveralAddressesCountsOnce(t *testing.T) {
 	for _, c := range []struct {
 		name       string
 		configured []string // host names configured for the second and third Sentinels
@@ -286,15 +286,15 @@ func TestSentinelCountsOnce(t *testing.T) {
 		{name: "without an id, configured twice", configured: []string{"a.test", "b.test"}, announced: "127.0.0.1", noID: true, listed: 3},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s, n := newMockCluster(t, 3), newMockNetwork()
+			cluster, n := newMockCluster(t, 3), newMockNetwork()
 			n.moveHost("a.test", "127.0.0.1")
 			n.moveHost("b.test", "127.0.0.1")
 			n.moveHost("other.test", "127.0.0.2")
-			conf, fo := fastConfig(s, 1)
+			conf, fo := fastConfig(cluster, 1)
 			fo.RequireQuorum = true
-			answer := 3
-			for _, sentinel := range s.sentinels[1:] {
-				s.announceAs(sentinel.Addr(), c.announced, nil)
+			responsive := 3
+			for _, sentinel := range cluster.sentinels[1:] {
+				cluster.announceAs(sentinel.Addr(), c.announced, nil)
 				for _, host := range c.configured {
 					conf.Addresses = append(conf.Addresses, withHost(host, sentinel.Addr()))
 				}
@@ -303,13 +303,13 @@ func TestSentinelCountsOnce(t *testing.T) {
 				}
 				if c.silent {
 					sentinel.SetSilent(true)
-					answer--
+					responsive--
 				}
 			}
 			f := n.startGroup(t, conf, fo, config.ClientTLS{})
 			eventually(t, "every Sentinel has been tried", func() bool {
 				st := f.group.Stats()
-				return st.Masters[0].SightedSentinels >= answer && st.Masters[0].View.State != Unknown && f.sentinelStats(s.sentinels[0].Addr()).Polls > 6
+				return st.Masters[0].SightedSentinels >= responsive && st.Masters[0].View.State != Unknown && f.sentinelStats(cluster.sentinels[0].Addr()).Polls > 6
 			})
 			st := f.group.Stats()
 			if m := st.Masters[0]; m.KnownSentinels != 3 || m.NeededSentinels != 2 || len(st.Sentinels) != c.listed {
@@ -319,17 +319,17 @@ func TestSentinelCountsOnce(t *testing.T) {
 				return
 			}
 			f.await("fenced", func(v *View) bool { return v.State == Fenced })
-			s.sentinels[1].SetSilent(false) // two of three are a quorum
+			cluster.sentinels[1].SetSilent(false) // two of three are a quorum
 			if c.announced == "gone.test" {
 				n.moveHost("gone.test", "127.0.0.1")
 			}
-			f.awaitServing(s.master.Addr())
+			f.awaitServing(cluster.master.Addr())
 		})
 	}
 }
 
 // The certificate is valid for localhost, and in some cases for 127.0.0.1.
-func TestCertificateNames(t *testing.T) {
+func TestNodeCertificateMustMatchNameOrAddress(t *testing.T) {
 	for _, c := range []struct {
 		name, announced, mapped, serverName string
 		ip, otherCA                         bool
@@ -357,9 +357,9 @@ func TestCertificateNames(t *testing.T) {
 			if must(ca.IssueFor("server")); c.ip {
 				must(ca.Issue("server"))
 			}
-			s, n := newMockCluster(t, 1), newMockNetwork()
-			master := startTLSProxy(t, ca, s.master.Addr())
-			s.sentinels[0].Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = withHost(c.announced, master) })
+			cluster, n := newMockCluster(t, 1), newMockNetwork()
+			master := startTLSProxy(t, ca, cluster.master.Addr())
+			cluster.sentinels[0].Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = withHost(c.announced, master) })
 			if c.otherCA {
 				ca, err = pki.New(t.TempDir(), "ca")
 				must(err)
@@ -369,7 +369,7 @@ func TestCertificateNames(t *testing.T) {
 			nodes.ServerName = c.serverName
 			n.moveHost("localhost", "127.0.0.1")
 			n.moveHost("db.test", "127.0.0.1")
-			conf, fo := fastConfig(s, 1)
+			conf, fo := fastConfig(cluster, 1)
 			if c.mapped != "" {
 				conf.AddressMap = map[string]string{c.announced: c.mapped}
 			}

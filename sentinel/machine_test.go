@@ -41,7 +41,7 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 // A selected replica is promoted one tick later at the earliest. That delay does not apply if the
 // election and the selection arrive together, or once the leader reports that it has started the
 // promotion.
-func TestEarliestPromotionTime(t *testing.T) {
+func TestFencedViewHasEarliestPromotionTime(t *testing.T) {
 	for selectedMs, want := range map[int]time.Duration{5115: minPromotionDelay, 5042: 0} {
 		s := newScenario(t)
 		s.play(fmt.Sprintf("0 watch s1\n0 A replies master replicas 1\n0 s1 reports A epoch 1 replicas B\n"+
@@ -83,12 +83,12 @@ func randomBytes(seed uint64, n int) []byte {
 // fuzzInput turns bytes into random choices. It yields zeros once the bytes are used up.
 type fuzzInput []byte
 
-func (b *fuzzInput) intN(n int) int {
-	if len(*b) == 0 {
+func (in *fuzzInput) intN(n int) int {
+	if len(*in) == 0 {
 		return 0
 	}
-	c := int((*b)[0]) % n
-	*b = (*b)[1:]
+	c := int((*in)[0]) % n
+	*in = (*in)[1:]
 	return c
 }
 
@@ -113,31 +113,31 @@ type invariantChecker struct {
 func nodeAddr(i int) string { return fmt.Sprintf("10.0.0.%d:6379", i+1) }
 
 func runInputs(t *testing.T, data []byte) {
-	b := fuzzInput(data)
+	in := fuzzInput(data)
 	c := &invariantChecker{
-		t: t, now: time.Unix(1e9, 0), sentinels: 1 + b.intN(5),
+		t: t, now: time.Unix(1e9, 0), sentinels: 1 + in.intN(5),
 		overdue: make(map[string]bool), maxReplicas: make(map[string]int),
 		lastReport: make(map[string]report), lastProbe: make(map[string]probeResult),
 		oldMasters: make(map[string]uint64), demoted: make(map[string]bool),
 	}
-	r := options{
-		release: config.Confirmed, fenceTimeout: 2 * time.Second, requireQuorum: b.intN(4) == 0,
+	opts := options{
+		release: config.Confirmed, fenceTimeout: 2 * time.Second, requireQuorum: in.intN(4) == 0,
 		pollInterval: time.Second, timeout: time.Second,
 	}
-	if b.intN(2) == 0 {
-		r.release = config.Promoted
+	if in.intN(2) == 0 {
+		opts.release = config.Promoted
 	}
-	r.demoteOldMaster = b.intN(2) == 0
-	c.m = newStateMachine("mymaster", r, c.now)
+	opts.demoteOldMaster = in.intN(2) == 0
+	c.m = newStateMachine("mymaster", opts, c.now)
 	c.last = c.m.view
 	var members []member
 	for i := range c.sentinels {
 		members = append(members, member{addr: fmt.Sprintf("s%d", i), configured: true})
 	}
 	c.m.setMembers(c.now, members)
-	for len(b) > 0 && !t.Failed() {
-		c.now = c.now.Add([]time.Duration{0, 1, 5, 50, 300, 900, 2500, 6000}[b.intN(8)] * time.Millisecond)
-		c.feedInput(&b)
+	for len(in) > 0 && !t.Failed() {
+		c.now = c.now.Add([]time.Duration{0, 1, 5, 50, 300, 900, 2500, 6000}[in.intN(8)] * time.Millisecond)
+		c.feedInput(&in)
 		c.check()
 	}
 	if t.Failed() {
@@ -149,34 +149,34 @@ func runInputs(t *testing.T, data []byte) {
 
 // feedInput generates one input and passes it to the state machine. Most reports are plausible, so
 // that interesting states are reached.
-func (c *invariantChecker) feedInput(b *fuzzInput) {
-	id := fmt.Sprintf("s%d", b.intN(c.sentinels))
-	node := nodeAddr(b.intN(3))
-	switch b.intN(10) {
+func (c *invariantChecker) feedInput(in *fuzzInput) {
+	id := fmt.Sprintf("s%d", in.intN(c.sentinels))
+	node := nodeAddr(in.intN(3))
+	switch in.intN(10) {
 	case 9:
-		o := manualFence{}
-		if b.intN(2) == 0 {
-			o = manualFence{addr: c.m.addr, deadline: c.now.Add(time.Second)}
+		fence := manualFence{}
+		if in.intN(2) == 0 {
+			fence = manualFence{addr: c.m.addr, deadline: c.now.Add(time.Second)}
 		}
-		c.manualFence = o
-		c.logf("manual fence %+v", o)
-		c.m.setManualFence(c.now, o)
+		c.manualFence = fence
+		c.logf("manual fence %+v", fence)
+		c.m.setManualFence(c.now, fence)
 	case 8:
 		c.overdue[id] = true
 		c.logf("%s is overdue", id)
 		c.m.handleMissedPoll(c.now, id, c.now)
 	case 0, 1, 2:
-		c.feedReport(b, id, node)
+		c.feedReport(in, id, node)
 	case 3, 4:
-		c.feedProbe(b)
+		c.feedProbe(in)
 	case 5, 6:
 		kinds := []string{
 			"+new-epoch", "+try-failover", "+elected-leader", "+selected-slave", "+promoted-slave",
 			"+switch-master", "-failover-abort-no-good-slave", "+sdown", eventSubscribed, "+failover-state-wait-promotion",
 		}
-		e := event{via: id, id: id, receivedAt: c.now, kind: kinds[b.intN(len(kinds))], instanceType: "slave", node: node, name: "mymaster"}
+		e := event{via: id, id: id, receivedAt: c.now, kind: kinds[in.intN(len(kinds))], instanceType: "slave", node: node, name: "mymaster"}
 		if e.kind == "+new-epoch" {
-			e.epoch = c.m.epoch + uint64(b.intN(3))
+			e.epoch = c.m.epoch + uint64(in.intN(3))
 		}
 		delete(c.overdue, id)
 		if e.isAbort() {
@@ -191,8 +191,8 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 		}
 	case 7:
 		if d, at := c.m.nextDemotion(); d.oldMaster != "" && !at.After(c.now) {
-			out := demotionResult{demotion: d, demoted: b.intN(2) == 0}
-			if !out.demoted && b.intN(2) == 0 {
+			out := demotionResult{demotion: d, demoted: in.intN(2) == 0}
+			if !out.demoted && in.intN(2) == 0 {
 				out.err = errors.New("refused")
 			}
 			c.logf("demotion %+v", out)
@@ -205,14 +205,14 @@ func (c *invariantChecker) feedInput(b *fuzzInput) {
 	}
 }
 
-func (c *invariantChecker) feedReport(b *fuzzInput, id, node string) {
-	epoch := c.m.epoch + uint64(b.intN(3))
-	if b.intN(4) == 0 {
-		epoch = uint64(b.intN(4))
+func (c *invariantChecker) feedReport(in *fuzzInput, id, node string) {
+	epoch := c.m.epoch + uint64(in.intN(3))
+	if in.intN(4) == 0 {
+		epoch = uint64(in.intN(4))
 	}
-	r := report{via: id, id: id, startedAt: c.now.Add(-time.Millisecond), receivedAt: c.now, addr: node, epoch: epoch, quorum: 1 + b.intN(3), flags: "master"}
-	r.failoverState = []string{"", "", "", "wait_start", "wait_promotion", "reconf_slaves"}[b.intN(6)]
-	if b.intN(5) == 0 {
+	r := report{via: id, id: id, startedAt: c.now.Add(-time.Millisecond), receivedAt: c.now, addr: node, epoch: epoch, quorum: 1 + in.intN(3), flags: "master"}
+	r.failoverState = []string{"", "", "", "wait_start", "wait_promotion", "reconf_slaves"}[in.intN(6)]
+	if in.intN(5) == 0 {
 		r.flags = "master,s_down"
 	}
 	for i := range c.sentinels {
@@ -220,28 +220,28 @@ func (c *invariantChecker) feedReport(b *fuzzInput, id, node string) {
 			r.peers = append(r.peers, member{addr: peer, id: peer})
 		}
 	}
-	r.unknownMaster = b.intN(20) == 1
-	r.tilt = b.intN(10) == 1
+	r.unknownMaster = in.intN(20) == 1
+	r.tilt = in.intN(10) == 1
 	for i := range 3 {
-		s := Replica{Address: nodeAddr(i), Role: "slave", Flags: "slave"}
-		switch b.intN(4) {
+		replica := Replica{Address: nodeAddr(i), Role: "slave", Flags: "slave"}
+		switch in.intN(4) {
 		case 0:
-			s.Master = node
+			replica.Master = node
 		case 1:
-			s.Role = "master"
+			replica.Role = "master"
 		case 2:
-			s.Flags = "slave,promoted"
+			replica.Flags = "slave,promoted"
 		}
-		if s.Address != node {
-			r.replicas = append(r.replicas, s)
+		if replica.Address != node {
+			r.replicas = append(r.replicas, replica)
 		}
 	}
 	c.lastReport[id] = r
 	delete(c.overdue, id)
 	if !r.unknownMaster {
-		for _, s := range r.replicas {
-			if e, ok := c.oldMasters[s.Address]; ok && r.epoch >= e && s.Role == "slave" && s.Master == r.addr {
-				c.demoted[s.Address] = true
+		for _, replica := range r.replicas {
+			if e, ok := c.oldMasters[replica.Address]; ok && r.epoch >= e && replica.Role == "slave" && replica.Master == r.addr {
+				c.demoted[replica.Address] = true
 			}
 		}
 	}
@@ -250,20 +250,20 @@ func (c *invariantChecker) feedReport(b *fuzzInput, id, node string) {
 }
 
 // feedProbe supplies a probe result, usually for the node that the state machine has requested.
-func (c *invariantChecker) feedProbe(b *fuzzInput) {
+func (c *invariantChecker) feedProbe(in *fuzzInput) {
 	addr, _ := c.m.nextProbe()
-	if addr == "" || b.intN(6) == 0 {
-		addr = nodeAddr(b.intN(3))
+	if addr == "" || in.intN(6) == 0 {
+		addr = nodeAddr(in.intN(3))
 	}
-	v := []probeStatus{statusMaster, statusMaster, statusMaster, statusReplica, statusLoading, statusAuthRequired, statusRoleUnknown, statusTimeout, statusConnFailed}[b.intN(9)]
-	p := probeResult{addr: addr, startedAt: c.now.Add(-time.Millisecond), finishedAt: c.now, status: v, reason: v.String(), attached: b.intN(3)}
-	p.responsive = b.intN(p.attached + 1)
+	status := []probeStatus{statusMaster, statusMaster, statusMaster, statusReplica, statusLoading, statusAuthRequired, statusRoleUnknown, statusTimeout, statusConnFailed}[in.intN(9)]
+	p := probeResult{addr: addr, startedAt: c.now.Add(-time.Millisecond), finishedAt: c.now, status: status, reason: status.String(), attached: in.intN(3)}
+	p.responsive = in.intN(p.attached + 1)
 	c.maxReplicas[addr] = max(c.maxReplicas[addr], p.attached)
-	if v == statusMaster {
-		p.runID = fmt.Sprint("run", b.intN(2))
+	if status == statusMaster {
+		p.runID = fmt.Sprint("run", in.intN(2))
 	}
 	c.lastProbe[addr] = p
-	c.logf("probe %s %s", addr, v)
+	c.logf("probe %s %s", addr, status)
 	c.m.handleProbe(c.now, p)
 }
 
@@ -374,8 +374,8 @@ func (c *invariantChecker) checkDemotion(d demotion, v View) {
 			c.t.Errorf("demotes %s while %s reports %s in epoch %d", d.oldMaster, id, r.addr, r.epoch)
 		}
 	}
-	if named, known := c.votes(v.Master, c.m.epoch, false); named <= known/2 {
-		c.t.Errorf("demotes %s with %d of %d Sentinels", d.oldMaster, named, known)
+	if votes, known := c.votes(v.Master, c.m.epoch, false); votes <= known/2 {
+		c.t.Errorf("demotes %s with %d of %d Sentinels", d.oldMaster, votes, known)
 	}
 }
 
@@ -392,24 +392,24 @@ func (c *invariantChecker) checkServing(v, last View) {
 	if p.status == statusReplica || p.status == statusConnFailed || p.status == statusLoading {
 		c.t.Errorf("serving a master whose probe status is %s", p.status)
 	}
-	named, known := c.votes(v.Master, v.Epoch, true)
-	exactly, _ := c.votes(v.Master, v.Epoch, false)
+	votes, known := c.votes(v.Master, v.Epoch, true)
+	epochVotes, _ := c.votes(v.Master, v.Epoch, false)
 	majority := known/2 + 1
-	if v.Epoch < c.servedEpoch && v.Epoch != last.Epoch && named < majority {
-		c.t.Errorf("epoch %d after %d with %d of %d votes", v.Epoch, c.servedEpoch, named, known)
+	if v.Epoch < c.servedEpoch && v.Epoch != last.Epoch && votes < majority {
+		c.t.Errorf("epoch %d after %d with %d of %d votes", v.Epoch, c.servedEpoch, votes, known)
 	}
 	c.servedEpoch = v.Epoch
 	if e, ok := c.oldMasters[v.Master]; ok {
 		if v.Epoch <= e || !c.demoted[v.Master] {
 			c.t.Errorf("returned to %s (replaced in epoch %d, demoted %v) in epoch %d with %d of %d votes",
-				v.Master, e, c.demoted[v.Master], v.Epoch, named, known)
+				v.Master, e, c.demoted[v.Master], v.Epoch, votes, known)
 		}
 		delete(c.oldMasters, v.Master)
 	}
 	for _, r := range c.lastReport { // a View keeps its epoch while its master's role is unknown
-		other, _ := c.votes(r.addr, r.epoch, false)
-		if c.now.Equal(r.receivedAt) && !r.unknownMaster && r.epoch == v.Epoch && c.m.epoch == v.Epoch && r.addr != v.Master && exactly < majority && last.Epoch == v.Epoch {
-			c.t.Errorf("serving %s with %d votes although %s has %d in the same epoch", v.Master, exactly, r.addr, other)
+		otherVotes, _ := c.votes(r.addr, r.epoch, false)
+		if c.now.Equal(r.receivedAt) && !r.unknownMaster && r.epoch == v.Epoch && c.m.epoch == v.Epoch && r.addr != v.Master && epochVotes < majority && last.Epoch == v.Epoch {
+			c.t.Errorf("serving %s with %d votes although %s has %d in the same epoch", v.Master, epochVotes, r.addr, otherVotes)
 		}
 	}
 }

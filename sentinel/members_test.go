@@ -16,12 +16,12 @@ import (
 
 // Behind a load balancer or a Kubernetes Service, each connection reaches the next Sentinel. A
 // watcher's polls and events must come from the same one.
-func TestSentinelsBehindLoadBalancer(t *testing.T) {
-	s := newMockCluster(t, 3)
-	conf, fo := fastConfig(s, 1)
-	conf.Addresses = []string{startBalancer(t, s)}
+func TestWatcherSticksToOneSentinelBehindLoadBalancer(t *testing.T) {
+	cluster := newMockCluster(t, 3)
+	conf, fo := fastConfig(cluster, 1)
+	conf.Addresses = []string{startBalancer(t, cluster)}
 	f := startGroup(t, conf, fo, config.Login{}, nil)
-	f.awaitServing(s.master.Addr())
+	f.awaitServing(cluster.master.Addr())
 	f.awaitSubscribed(3)
 	for _, watched := range f.group.Stats().Sentinels {
 		if watched.Configured && watched.ID == "" {
@@ -33,8 +33,8 @@ func TestSentinelsBehindLoadBalancer(t *testing.T) {
 		rounds = 2
 	}
 	for i := range rounds {
-		s.sentinels[i%3].CloseConns()
-		for _, sentinel := range s.sentinels {
+		cluster.sentinels[i%3].CloseConns()
+		for _, sentinel := range cluster.sentinels {
 			eventually(t, "every Sentinel has a subscriber", func() bool { return sentinel.Publish("+slave", "") > 0 })
 		}
 	}
@@ -42,7 +42,7 @@ func TestSentinelsBehindLoadBalancer(t *testing.T) {
 }
 
 // startBalancer starts a TCP proxy that forwards connections to the Sentinels in round-robin order.
-func startBalancer(t *testing.T, s *mockCluster) (addr string) {
+func startBalancer(t *testing.T, cluster *mockCluster) (addr string) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +55,7 @@ func startBalancer(t *testing.T, s *mockCluster) (addr string) {
 			if err != nil {
 				return
 			}
-			out, err := net.Dial("tcp", s.sentinels[int(next.Add(1))%len(s.sentinels)].Addr())
+			out, err := net.Dial("tcp", cluster.sentinels[int(next.Add(1))%len(cluster.sentinels)].Addr())
 			if err != nil {
 				in.Close()
 				continue
@@ -74,21 +74,21 @@ func startBalancer(t *testing.T, s *mockCluster) (addr string) {
 
 // Without events, only polls reveal a failover, so such a Sentinel is polled often.
 func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
-	s := newMockCluster(t, 2)
-	s.sentinels[1].Handle("PSUBSCRIBE", redistest.Error("NOPERM this user has no permissions to run the 'psubscribe' command"))
-	conf, fo := fastConfig(s, 2)
+	cluster := newMockCluster(t, 2)
+	cluster.sentinels[1].Handle("PSUBSCRIBE", redistest.Error("NOPERM this user has no permissions to run the 'psubscribe' command"))
+	conf, fo := fastConfig(cluster, 2)
 	conf.PollInterval = config.Duration(time.Hour)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
-	f.awaitServing(s.master.Addr())
-	eventually(t, "the Sentinel without events is polled repeatedly", func() bool { return f.sentinelStats(s.sentinels[1].Addr()).Polls > 20 })
-	if n := f.sentinelStats(s.sentinels[0].Addr()).Polls; n > 10 {
+	f.awaitServing(cluster.master.Addr())
+	eventually(t, "the Sentinel without events is polled repeatedly", func() bool { return f.sentinelStats(cluster.sentinels[1].Addr()).Polls > 20 })
+	if n := f.sentinelStats(cluster.sentinels[0].Addr()).Polls; n > 10 {
 		t.Errorf("the Sentinel with events was polled %d times, want at most 10", n)
 	}
 }
 
 // The ACL rules that docs/sentinels.md lists for a Sentinel user are sufficient, and each is
 // necessary.
-func TestDocumentedSentinelACL(t *testing.T) {
+func TestDocumentedSentinelACLIsSufficientAndMinimal(t *testing.T) {
 	skipIfShort(t)
 	all := documentedACL(t)
 	for i := -1; i < len(all); i++ {
@@ -132,17 +132,17 @@ func documentedACL(t *testing.T) []string {
 
 // Sentinels before 6.2 are identified by address. Such a leader is still trusted after an aborted
 // failover.
-func TestLeaderWithoutAnID(t *testing.T) {
+func TestLeaderWithoutIDFencesAgainAfterAbort(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	m := newStateMachine("mymaster", options{fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}, now)
 	all := []member{{addr: "s1", configured: true}, {addr: "s2", configured: true}, {addr: "s3", configured: true}}
 	m.setMembers(now, all)
 	for _, kind := range []string{"+elected-leader", "-failover-abort-no-good-slave", "+elected-leader"} {
 		now = now.Add(time.Second)
-		for _, s := range all {
-			r := report{via: s.addr, id: s.addr, startedAt: now, receivedAt: now, addr: nodeA, epoch: 1, quorum: 2}
+		for _, cluster := range all {
+			r := report{via: cluster.addr, id: cluster.addr, startedAt: now, receivedAt: now, addr: nodeA, epoch: 1, quorum: 2}
 			for _, peer := range all {
-				if peer != s {
+				if peer != cluster {
 					r.peers = append(r.peers, member{addr: peer.addr, id: "run id of " + peer.addr})
 				}
 			}
@@ -157,7 +157,7 @@ func TestLeaderWithoutAnID(t *testing.T) {
 
 // Lists from Sentinels are capped. Ten thousand peers would cost the state machine 0.3 s for each
 // input.
-func TestListsAreBounded(t *testing.T) {
+func TestPeerAndReplicaListsAreBounded(t *testing.T) {
 	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*maxListedReplicas)
 	var r report
 	r.parsePeers(list, net.JoinHostPort)

@@ -14,17 +14,17 @@ import (
 )
 
 // clientTLS returns a client TLS configuration that trusts a.
-func clientTLS(t *testing.T, a *pki.Authority) config.ClientTLS {
+func clientTLS(t *testing.T, ca *pki.Authority) config.ClientTLS {
 	t.Helper()
-	to, err := a.ClientTLS()
+	conf, err := ca.ClientTLS()
 	if err != nil {
 		t.Fatal(err)
 	}
-	return to
+	return conf
 }
 
 // serveTCP starts a server that calls do for each connection and then closes it.
-func serveTCP(t *testing.T, do func(*net.TCPConn)) (addr string) {
+func serveTCP(t *testing.T, handle func(*net.TCPConn)) (addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -39,21 +39,21 @@ func serveTCP(t *testing.T, do func(*net.TCPConn)) (addr string) {
 			if err != nil {
 				return
 			}
-			do(c.(*net.TCPConn))
+			handle(c.(*net.TCPConn))
 			c.Close()
 		}
 	}()
 	return ln.Addr().String()
 }
 
-// TestProbeWithoutTLS checks the probe result when the TLS handshake fails or only one side uses
+// TestProbeExplainsTLSFailures checks the probe result when the TLS handshake fails or only one side uses
 // TLS. A node that accepts connections counts as alive, so a master with too many clients does not
 // cause a hold.
-func TestProbeWithoutTLS(t *testing.T) {
-	a, err := pki.New(t.TempDir(), "ca")
+func TestProbeExplainsTLSFailures(t *testing.T) {
+	ca, err := pki.New(t.TempDir(), "ca")
 	for name, expires := range map[string]time.Time{"server": time.Now().Add(time.Hour), "old": time.Now().Add(-time.Minute)} {
 		if err == nil {
-			err = a.IssueUntil(name, expires)
+			err = ca.IssueUntil(name, expires)
 		}
 	}
 	if err != nil {
@@ -61,8 +61,8 @@ func TestProbeWithoutTLS(t *testing.T) {
 	}
 	serve := func(name string, clientAuth tls.ClientAuthType) func(*net.TCPConn) {
 		return func(c *net.TCPConn) {
-			pair, _ := tls.LoadX509KeyPair(a.File(name+".pem"), a.File(name+".key"))
-			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: clientAuth, ClientCAs: a.Pool()})
+			pair, _ := tls.LoadX509KeyPair(ca.File(name+".pem"), ca.File(name+".key"))
+			s := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: clientAuth, ClientCAs: ca.Pool()})
 			s.SetDeadline(time.Now().Add(time.Second))
 			s.Handshake()
 		}
@@ -72,7 +72,7 @@ func TestProbeWithoutTLS(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		useTLS bool
-		do     func(*net.TCPConn)
+		handle func(*net.TCPConn)
 		want   probeStatus
 		reason string
 	}{
@@ -90,9 +90,9 @@ func TestProbeWithoutTLS(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
 			if c.useTLS {
-				p.nodes.TLS = clientTLS(t, a)
+				p.nodes.TLS = clientTLS(t, ca)
 			}
-			got := p.probe(t.Context(), serveTCP(t, c.do))
+			got := p.probe(t.Context(), serveTCP(t, c.handle))
 			if got.status != c.want || !strings.Contains(got.reason, c.reason) || strings.Contains(got.reason, "current time") {
 				t.Errorf("probe = %s, %q, want %s, %q", got.status, got.reason, c.want, c.reason)
 			}
@@ -102,7 +102,7 @@ func TestProbeWithoutTLS(t *testing.T) {
 
 // A node that is killed during a probe closes the connection, just like a node that requires TLS.
 // The retry is refused, and that error is reported.
-func TestProbeOfAKilledNode(t *testing.T) {
+func TestProbeOfKilledNodeReportsConnectionRefused(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestProbeOfAKilledNode(t *testing.T) {
 }
 
 // TLS errors for a Sentinel mention sentinel.tls.
-func TestSentinelWithoutTLS(t *testing.T) {
+func TestSentinelTLSErrorsNameConfigKey(t *testing.T) {
 	s := testServers()
 	s.Key = "sentinel.tls"
 	addr := serveTCP(t, func(*net.TCPConn) {})
@@ -134,13 +134,13 @@ func TestSentinelWithoutTLS(t *testing.T) {
 
 // A master that fails its probe while it is being verified is logged as a warning.
 func TestUnreachableMasterLogsWarning(t *testing.T) {
-	for _, v := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
+	for _, status := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
 		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
 		m.addr = "a"
 		m.updateState()
-		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: v, reason: "probe failed"})
+		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: status, reason: "probe failed"})
 		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "probe failed" {
-			t.Errorf("%s: %+v", v, m.logQueue)
+			t.Errorf("%s: %+v", status, m.logQueue)
 		}
 	}
 }

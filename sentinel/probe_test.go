@@ -18,8 +18,8 @@ func testServers() node.Servers {
 	return node.Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext}
 }
 
-// TestProbe checks the probe result for each condition of a node.
-func TestProbe(t *testing.T) {
+// TestProbeClassifiesNodeConditions checks the probe result for each condition of a node.
+func TestProbeClassifiesNodeConditions(t *testing.T) {
 	login := config.Login{Username: "holdfast", Password: "secret"}
 	info := func(text string) redistest.Handler {
 		return func(c *redistest.Conn, _ []string) { c.WriteBulkString(text) }
@@ -27,7 +27,7 @@ func TestProbe(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		login  config.Login
-		set    func(*redistest.ScriptedNode)
+		setup  func(*redistest.ScriptedNode)
 		want   probeStatus
 		reason string
 	}{
@@ -85,7 +85,7 @@ func TestProbe(t *testing.T) {
 			n.Update(func(st *redistest.NodeState) {
 				st.RunID, st.Offset, st.Replicas = "abc", 42, []string{"10.0.0.2:6379", "10.0.0.3:6379"}
 			})
-			c.set(n)
+			c.setup(n)
 			p := prober{nodes: testServers(), login: c.login, timeout: 300 * time.Millisecond}.probe(t.Context(), n.Addr())
 			if p.status != c.want || !strings.Contains(p.reason, c.reason) {
 				t.Errorf("probe = %s, %q, want %s, %q", p.status, p.reason, c.want, c.reason)
@@ -104,7 +104,7 @@ func TestProbe(t *testing.T) {
 }
 
 // Running out of file descriptors locally does not mean that the master is down.
-func TestProbeDialErrors(t *testing.T) {
+func TestProbeDistinguishesLocalDialErrors(t *testing.T) {
 	p := prober{timeout: time.Second, nodes: node.Servers{
 		Dial: func(context.Context, string, string) (net.Conn, error) {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EMFILE}
@@ -120,7 +120,7 @@ func TestProbeDialErrors(t *testing.T) {
 }
 
 // A cancelled probe returns immediately.
-func TestProbeCancellation(t *testing.T) {
+func TestProbeReturnsOnCancel(t *testing.T) {
 	n := redistest.NewScriptedNode(t)
 	n.Handle("HELLO", redistest.Hang)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -137,7 +137,7 @@ func TestProbeCancellation(t *testing.T) {
 	}
 }
 
-func TestParseInfo(t *testing.T) {
+func TestReplicasAndKeysAreCountedFromInfo(t *testing.T) {
 	info := make(map[string]string)
 	readInfo := func(text string) {
 		if err := node.Reply(fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)).Info(info); err != nil {

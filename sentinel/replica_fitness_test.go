@@ -7,9 +7,9 @@ import (
 	"holdfast/config"
 )
 
-// TestReplicaFitnessFromInfo uses the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in
+// TestReplicaFitnessIsDerivedFromInfo uses the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in
 // each state.
-func TestReplicaFitnessFromInfo(t *testing.T) {
+func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
 	known, unknown := &Tracker{}, &Tracker{}
@@ -54,7 +54,7 @@ func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 }
 
 // With lineage: require, the replicas of a refused master are unfit too.
-func TestCopyOfRefusedMasterIsUnfit(t *testing.T) {
+func TestReplicaOfRefusedMasterIsUnfit(t *testing.T) {
 	before, empty := replHistory{id: strings.Repeat("a", 40)}, replHistory{id: strings.Repeat("b", 40)}
 	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{history: empty}}
 	m.lineage.Accepted.ID = before.id

@@ -15,7 +15,7 @@ import (
 const nodeC = "10.0.0.3:6379"
 
 // The current replica stays selected unless another one is clearly better.
-func TestBestReplica(t *testing.T) {
+func TestBestReplicaKeepsCurrentUnlessClearlyWorse(t *testing.T) {
 	var nearby config.AddressPattern
 	if err := nearby.UnmarshalText([]byte(nodeC)); err != nil {
 		t.Fatal(err)
@@ -32,13 +32,13 @@ func TestBestReplica(t *testing.T) {
 	priorityZero := func(r *Replica) { r.Priority = 0 }
 	now := time.Unix(1e9, 0)
 	for _, c := range []struct {
-		name    string
-		current string
-		linked  time.Duration // time since the current replica's link was last up
-		master  bool          // a master is served
-		doubted bool
-		all     []Replica
-		want    string
+		name         string
+		current      string
+		sinceLinked  time.Duration // time since the current replica's link was last up
+		masterServed bool          // a master is served
+		doubted      bool
+		all          []Replica
+		want         string
 	}{
 		{"first in the list", "", 0, true, false, []Replica{r(nodeB), r(nodeA)}, nodeB},
 		{"preferred replica", "", 0, true, false, []Replica{r(nodeB), r(nodeC)}, nodeC},
@@ -58,9 +58,9 @@ func TestBestReplica(t *testing.T) {
 	} {
 		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.AddressPattern{nearby}, SkipPriority0: true}, zerolog.Nop())
 		s.publish(View{State: Serving, Master: c.current}, nil)
-		s.linkedAt = now.Add(-c.linked)
+		s.linkedAt = now.Add(-c.sinceLinked)
 		got := ""
-		if best := s.bestReplica(c.all, c.master, c.doubted, now); best != nil {
+		if best := s.bestReplica(c.all, c.masterServed, c.doubted, now); best != nil {
 			got = best.Address
 		}
 		if got != c.want {
@@ -72,9 +72,9 @@ func TestBestReplica(t *testing.T) {
 // The next replica is probed even if the probe of a hung replica takes as long as avoidDuration.
 func TestSelectorSkipsHungReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		answers := false
+		responsive := false
 		probe := func(_ context.Context, addr string) probeResult {
-			if addr == nodeC && answers {
+			if addr == nodeC && responsive {
 				return probeResult{status: statusReplica, startedAt: time.Now()}
 			}
 			time.Sleep(avoidDuration)
@@ -89,7 +89,7 @@ func TestSelectorSkipsHungReplicas(t *testing.T) {
 			t.Errorf("no replica replies: context error %v, View %+v; want no error and not serving", ctx.Err(), s.View())
 		}
 		time.Sleep(avoidDuration)
-		answers = true
+		responsive = true
 		if s.selectReplica(ctx, master, ""); s.View().Master != nodeC {
 			t.Errorf("one replica replies: View = %+v, want nodeC", s.View())
 		}
@@ -137,7 +137,7 @@ func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 	s.selectReplica(t.Context(), master, "")
 
 	var done atomic.Bool
-	wrong := make(chan int)
+	falsePositives := make(chan int)
 	go func() {
 		n := 0
 		for !done.Load() {
@@ -147,14 +147,14 @@ func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 				}
 			}
 		}
-		wrong <- n
+		falsePositives <- n
 	}()
 	for range 50_000 {
 		clear(s.avoidUntil)
 		s.selectReplica(t.Context(), master, "it has closed a connection")
 	}
 	done.Store(true)
-	if n := <-wrong; n > 0 {
+	if n := <-falsePositives; n > 0 {
 		t.Errorf("VerifiedSince returned true %d times for a replica that failed its probe", n)
 	}
 }

@@ -12,9 +12,9 @@ import (
 
 // A View lists its master's replicas, with the link state and lag that the master reported within
 // the last second. Changes to them do not create a new View.
-func TestReplicas(t *testing.T) {
+func TestViewListsReplicasWithLinkStateAndLag(t *testing.T) {
 	ctx, c, f, master, v := startCluster(t, redistest.Options{}, nil)
-	stuck := c.Nodes[1]
+	frozen := c.Nodes[1]
 	replica := func(addr string) Replica {
 		all := v.Replicas()
 		if i := slices.IndexFunc(all, func(r Replica) bool { return r.Address == addr }); i >= 0 && len(all) == 2 {
@@ -28,7 +28,7 @@ func TestReplicas(t *testing.T) {
 			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != defaultPriority
 		})
 	})
-	if err := stuck.Freeze(); err != nil {
+	if err := frozen.Freeze(); err != nil {
 		t.Fatal(err)
 	}
 	const written = 1 << 20
@@ -36,15 +36,15 @@ func TestReplicas(t *testing.T) {
 		t.Fatal(err)
 	}
 	eventually(t, "the frozen replica is behind and unlinked, and the other is caught up", func() bool {
-		one, other := replica(stuck.Addr), replica(c.Nodes[2].Addr)
+		one, other := replica(frozen.Addr), replica(c.Nodes[2].Addr)
 		return one.Lag >= written && one.Behind > 1 && !one.LinkUp && other.Lag < written && other.LinkUp
 	})
-	if err := stuck.Thaw(); err != nil {
+	if err := frozen.Thaw(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the thawed replica has caught up", func() bool { r := replica(stuck.Addr); return r.LinkUp && r.Lag < written })
-	if now := f.tracker.View(); now != v {
-		t.Errorf("the View changed: %+v", now)
+	eventually(t, "the thawed replica has caught up", func() bool { r := replica(frozen.Addr); return r.LinkUp && r.Lag < written })
+	if current := f.tracker.View(); current != v {
+		t.Errorf("the View changed: %+v", current)
 	}
 	if err := c.Failover(ctx); err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestReplicas(t *testing.T) {
 
 // If the master reports no replica details, the Sentinels' list is used. The list of an unreachable
 // Sentinel is used until a reachable one reports.
-func TestReplicaListFallbacks(t *testing.T) {
+func TestReplicaListFallsBackToSentinelReports(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	m := newStateMachine("mymaster", options{release: config.Confirmed, pollInterval: time.Second, timeout: time.Second}, now)
 	m.setMembers(now, []member{{addr: "s1", configured: true}, {addr: "s2", configured: true}})
@@ -96,17 +96,17 @@ func TestReplicaListFallbacks(t *testing.T) {
 
 // For a master with constant writes, timeBehind is accurate for lags from seconds to minutes, at
 // both fast and slow probe rates.
-func TestTimeBehindForLongLags(t *testing.T) {
+func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 	for _, interval := range []time.Duration{minProbeInterval, probeInterval} {
 		m, now := &stateMachine{}, time.Unix(1e9, 0)
-		at := func(ago time.Duration) int64 { return int64(now.Add(-ago).Sub(time.Unix(1e9, 0)) / time.Millisecond) }
+		offsetAt := func(ago time.Duration) int64 { return int64(now.Add(-ago).Sub(time.Unix(1e9, 0)) / time.Millisecond) }
 		for range 20_000 {
 			now = now.Add(interval)
-			m.verified = probeResult{finishedAt: now, offset: at(0)}
+			m.verified = probeResult{finishedAt: now, offset: offsetAt(0)}
 			m.recordOffset(m.verified, false)
 		}
 		for _, lag := range []time.Duration{2 * time.Second, 10 * time.Second, time.Minute, 10 * time.Minute} {
-			if got := m.timeBehind(at(lag)); got > lag || got < lag*3/4-interval {
+			if got := m.timeBehind(offsetAt(lag)); got > lag || got < lag*3/4-interval {
 				t.Errorf("probe interval %v: timeBehind = %v, want about %v", interval, got, lag)
 			}
 		}

@@ -21,14 +21,14 @@ func parseAddrs(list ...string) []netip.Addr {
 	return out
 }
 
-func TestResolverResolves(t *testing.T) {
+func TestResolverMapsAndNormalizesAddresses(t *testing.T) {
 	hosts := map[string][]netip.Addr{
 		"db-1":   parseAddrs("10.0.0.1"),
 		"dual":   parseAddrs("fd00::9", "10.0.0.9", "10.0.0.8"),
 		"mapped": parseAddrs("::ffff:10.0.0.7"),
 		"none":   nil,
 	}
-	b := newAddrResolver(map[string]string{
+	resolver := newAddrResolver(map[string]string{
 		"172.17.0.2:6379": "203.0.113.5:16379",
 		"172.17.0.3":      "203.0.113.6",
 		"inner":           "db-1",
@@ -57,7 +57,7 @@ func TestResolverResolves(t *testing.T) {
 		{"10.0.0.1", "65536", "", `"10.0.0.1:65536" is not a valid address`},
 		{"10.0.0.1", "x", "", `"10.0.0.1:x" is not a valid address`},
 	} {
-		got, err := b.resolveMaster(t.Context(), c.host, c.port)
+		got, err := resolver.resolveMaster(t.Context(), c.host, c.port)
 		wantErr := ""
 		if err != nil {
 			wantErr = err.Error()
@@ -65,8 +65,8 @@ func TestResolverResolves(t *testing.T) {
 		if got != c.want || wantErr != c.wantErr {
 			t.Errorf("resolveMaster(%s, %s) = %q, %q, want %q, %q", c.host, c.port, got, wantErr, c.want, c.wantErr)
 		}
-		if known := b.resolveCached(c.host, c.port); known != c.want {
-			t.Errorf("resolveCached(%s, %s) = %q, want the same as resolveMaster", c.host, c.port, known)
+		if cached := resolver.resolveCached(c.host, c.port); cached != c.want {
+			t.Errorf("resolveCached(%s, %s) = %q, want the same as resolveMaster", c.host, c.port, cached)
 		}
 	}
 }
@@ -76,7 +76,7 @@ func TestResolverResolves(t *testing.T) {
 func TestResolverCachesAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answer, lookups := parseAddrs("10.0.0.1"), 0
-		b := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) {
+		resolver := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) {
 			lookups++
 			if answer == nil {
 				return nil, errors.New("no answer")
@@ -86,7 +86,7 @@ func TestResolverCachesAddresses(t *testing.T) {
 		step := func(wait time.Duration, want string, wantLookups int) {
 			t.Helper()
 			<-time.After(wait) // synctest's fake clock
-			got, err := b.resolveMaster(t.Context(), "db", "1")
+			got, err := resolver.resolveMaster(t.Context(), "db", "1")
 			if got != want || err != nil || lookups != wantLookups {
 				t.Errorf("resolveMaster = %q, %v after %d lookups, want %q after %d", got, err, lookups, want, wantLookups)
 			}
@@ -103,10 +103,10 @@ func TestResolverCachesAddresses(t *testing.T) {
 
 // A slow DNS server only briefly delays callers that have a cached address, and its reply is used
 // however late it arrives.
-func TestSlowResolver(t *testing.T) {
+func TestResolverToleratesSlowDNS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		delay := time.Duration(0)
-		b := newAddrResolver(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
+		resolver := newAddrResolver(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
 			select {
 			case <-time.After(delay):
 				return parseAddrs("10.0.0.1"), nil
@@ -119,7 +119,7 @@ func TestSlowResolver(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			start := time.Now()
-			got, err := b.resolveMaster(ctx, host, "1")
+			got, err := resolver.resolveMaster(ctx, host, "1")
 			if got != want || (err == nil) != (wantErr == "") || err != nil && err.Error() != wantErr {
 				t.Errorf("resolveMaster(%s) = %q, %v, want %q, %q", host, got, err, want, wantErr)
 			}
@@ -142,34 +142,34 @@ func TestSlowResolver(t *testing.T) {
 		step("known", "10.0.0.1:1", "", dnsRefreshWait)
 		step("known", "10.0.0.1:1", "", 0)
 		<-time.After(lookupTimeout)
-		b.lookups.Wait()
+		resolver.lookups.Wait()
 	})
 }
 
 func TestResolverCacheIsBounded(t *testing.T) {
-	b := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
-	if _, err := b.resolveMaster(t.Context(), "master", "1"); err != nil {
+	resolver := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
+	if _, err := resolver.resolveMaster(t.Context(), "master", "1"); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 * maxHosts {
-		if _, err := b.resolveOther(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
+		if _, err := resolver.resolveOther(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if b.resolveCached("master", "1") == "" {
+	if resolver.resolveCached("master", "1") == "" {
 		t.Error("the master's name was evicted from the cache")
 	}
-	if len(b.hosts) > maxHosts {
-		t.Errorf("cache has %d hosts, want at most maxHosts", len(b.hosts))
+	if len(resolver.hosts) > maxHosts {
+		t.Errorf("cache has %d hosts, want at most maxHosts", len(resolver.hosts))
 	}
 }
 
 // If a Sentinel announces one of holdfast's own listeners, dialling it would make holdfast wait for
 // its own reply.
 func TestOwnListenersAreNotDialled(t *testing.T) {
-	b := newAddrResolver(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
-	b.addListenAddr("0.0.0.0:6379")
-	b.addListenAddr("127.0.0.2:6380")
+	resolver := newAddrResolver(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
+	resolver.addListenAddr("0.0.0.0:6379")
+	resolver.addListenAddr("127.0.0.2:6380")
 	for _, c := range []struct {
 		host, port string
 		own        bool
@@ -177,9 +177,9 @@ func TestOwnListenersAreNotDialled(t *testing.T) {
 		{"127.0.0.1", "6379", true}, {"::1", "6379", true}, {"10.99.0.1", "7000", true}, {"127.0.0.2", "6380", true},
 		{"10.99.0.1", "6379", false}, {"127.0.0.1", "6380", false}, {"127.0.0.1", "6381", false},
 	} {
-		to, err := b.resolveMaster(t.Context(), c.host, c.port)
-		if errors.Is(err, errOwnListener) != c.own || (to == "") != c.own || (b.resolveCached(c.host, c.port) == "") != c.own {
-			t.Errorf("%s:%s: resolveMaster = %q, %v; resolveCached = %q", c.host, c.port, to, err, b.resolveCached(c.host, c.port))
+		addr, err := resolver.resolveMaster(t.Context(), c.host, c.port)
+		if errors.Is(err, errOwnListener) != c.own || (addr == "") != c.own || (resolver.resolveCached(c.host, c.port) == "") != c.own {
+			t.Errorf("%s:%s: resolveMaster = %q, %v; resolveCached = %q", c.host, c.port, addr, err, resolver.resolveCached(c.host, c.port))
 		}
 	}
 }

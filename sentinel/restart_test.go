@@ -7,14 +7,14 @@ import (
 	"holdfast/config"
 )
 
-func TestRestartDataLossDetection(t *testing.T) {
+func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	snapshot := func(until int64) replHistory {
 		return replHistory{id: "new", prevID: "old", prevOffset: until, usesSnapshots: true}
 	}
 	emptyStart, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
-	replica := func(denied bool, h replHistory, offset, keys int64) restartInfo {
-		return restartInfo{[]replicaData{{announced: "r", history: h, offset: offset, keys: keys}}, denied}
+	replica := func(resyncDenied bool, h replHistory, offset, keys int64) restartInfo {
+		return restartInfo{[]replicaData{{announced: "r", history: h, offset: offset, keys: keys}}, resyncDenied}
 	}
 	old, copied := replHistory{id: "old"}, replHistory{id: "new"}
 	restartedReplica := replica(true, copied, 100, 10)
@@ -60,7 +60,7 @@ func TestRestartDataLossDetection(t *testing.T) {
 	}
 }
 
-func TestRestartAtAnotherAddress(t *testing.T) {
+func TestRestartAtAnotherAddressIsNotAFailover(t *testing.T) {
 	m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, time.Now())
 	for _, p := range []probeResult{
 		{addr: "192.0.2.1:6379", runID: "1", offset: 100, history: replHistory{id: "old"}},

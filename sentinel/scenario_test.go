@@ -73,7 +73,7 @@ type scenario struct {
 	logged         map[string]bool
 	printAlerts    bool
 	alert          bool // last printed Alert.On
-	short          bool // last printed Alert.Short
+	shortAlert     bool // last printed Alert.Short
 }
 
 // fakeSentinel is a simulated Sentinel.
@@ -171,20 +171,20 @@ func (s *scenario) runCommand(words []string) {
 	case words[0] == "doubt":
 		s.m.handleDoubt(s.now, s.m.view.Seq)
 	case words[0] == "manual-fence":
-		o := manualFence{}
+		fence := manualFence{}
 		if words[1] != "off" {
 			ms, _ := strconv.Atoi(words[len(words)-1])
-			o = manualFence{addr: s.m.addr, deadline: s.start.Add(time.Duration(ms) * time.Millisecond), alertOnly: words[1] == "alert"}
+			fence = manualFence{addr: s.m.addr, deadline: s.start.Add(time.Duration(ms) * time.Millisecond), alertOnly: words[1] == "alert"}
 		}
-		s.m.setManualFence(s.now, o)
+		s.m.setManualFence(s.now, fence)
 	case words[0] == "history":
 		s.printHistory()
 	case words[0] == "wait":
 	case words[0] == "stall": // stall until U
 		ms, _ := strconv.Atoi(words[2])
 		s.now, s.probing = s.start.Add(time.Duration(ms)*time.Millisecond), nil
-		for _, a := range s.sentinels {
-			a.nextPollAt = s.now.Add(2 * latency)
+		for _, fake := range s.sentinels {
+			fake.nextPollAt = s.now.Add(2 * latency)
 		}
 		s.m.tick(s.now)
 	case words[0][0] == 's':
@@ -214,9 +214,9 @@ func (s *scenario) setOption(words []string) {
 }
 
 func (s *scenario) sentinel(id string) *fakeSentinel {
-	for _, a := range s.sentinels {
-		if a.addr == id {
-			return a
+	for _, fake := range s.sentinels {
+		if fake.addr == id {
+			return fake
 		}
 	}
 	return nil
@@ -229,22 +229,22 @@ func (s *scenario) runSentinelCommand(words []string) {
 		s.t.Fatalf("missing Sentinel command in %q", words)
 	}
 	for _, id := range words[:verb] {
-		a := s.sentinel(id)
+		fake := s.sentinel(id)
 		switch words[verb] {
 		case "unreachable":
-			a.down = true
+			fake.down = true
 		case "unknown-master":
-			a.down, a.report = false, report{unknownMaster: true}
+			fake.down, fake.report = false, report{unknownMaster: true}
 		case "event":
 			s.m.handleEvent(s.now, s.buildEvent(id, words[verb+1:]))
 			continue
 		case "reports":
-			a.down, a.report = false, s.parseReport(words[verb+1:])
+			fake.down, fake.report = false, s.parseReport(words[verb+1:])
 		default:
 			s.t.Fatalf("unknown Sentinel command %q", words[verb])
 		}
-		if a.nextPollAt.IsZero() {
-			a.nextPollAt = s.now
+		if fake.nextPollAt.IsZero() {
+			fake.nextPollAt = s.now
 		}
 	}
 }
@@ -253,24 +253,24 @@ func (s *scenario) runSentinelCommand(words []string) {
 func (s *scenario) advanceTo(end time.Time) {
 	for {
 		due := end
-		sooner := func(t time.Time) {
+		consider := func(t time.Time) {
 			if !t.IsZero() && t.Before(due) {
 				due = t
 			}
 		}
-		sooner(s.m.nextTick())
-		for _, a := range s.sentinels {
-			sooner(a.nextPollAt)
+		consider(s.m.nextTick())
+		for _, fake := range s.sentinels {
+			consider(fake.nextPollAt)
 		}
 		if s.demoting != nil {
-			sooner(s.demotionDoneAt)
+			consider(s.demotionDoneAt)
 		} else if d, at := s.m.nextDemotion(); d.oldMaster != "" {
-			sooner(at)
+			consider(at)
 		}
 		if s.probing != nil {
-			sooner(s.probing.finishedAt)
+			consider(s.probing.finishedAt)
 		} else if addr, at := s.m.nextProbe(); addr != "" {
-			sooner(at)
+			consider(at)
 		}
 		if due.After(s.now) {
 			s.now = due
@@ -286,21 +286,21 @@ func (s *scenario) advanceTo(end time.Time) {
 // runDueEvents delivers the tick, polls, demotion result and probe result that are due now.
 func (s *scenario) runDueEvents() {
 	s.m.tick(s.now)
-	for _, a := range s.sentinels {
-		if a.nextPollAt.IsZero() || a.nextPollAt.After(s.now) {
+	for _, fake := range s.sentinels {
+		if fake.nextPollAt.IsZero() || fake.nextPollAt.After(s.now) {
 			continue
 		}
-		a.nextPollAt = s.now.Add(s.opts.pollInterval)
-		if a.down {
-			s.m.handleMissedPoll(s.now, a.addr, s.now.Add(-latency))
+		fake.nextPollAt = s.now.Add(s.opts.pollInterval)
+		if fake.down {
+			s.m.handleMissedPoll(s.now, fake.addr, s.now.Add(-latency))
 			s.applyOutputs()
 			continue
 		}
-		r := a.report
+		r := fake.report
 		if r.peers == nil {
-			r.peers = s.defaultPeers(a)
+			r.peers = s.defaultPeers(fake)
 		}
-		r.via, r.id, r.runID, r.startedAt, r.receivedAt = a.addr, cmp.Or(r.id, a.addr), "run of "+a.addr, s.now.Add(-latency), s.now
+		r.via, r.id, r.runID, r.startedAt, r.receivedAt = fake.addr, cmp.Or(r.id, fake.addr), "run of "+fake.addr, s.now.Add(-latency), s.now
 		s.m.handleReport(s.now, r)
 		s.applyOutputs()
 	}
@@ -318,10 +318,10 @@ func (s *scenario) runDueEvents() {
 
 // defaultPeers returns the peers of a Sentinel that has none scripted: all other active Sentinels
 // except those marked "no-peers".
-func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
-	for _, a := range s.sentinels {
-		if a != with && !a.nextPollAt.IsZero() && (a.report.peers == nil || len(a.report.peers) > 0) {
-			peers = append(peers, member{addr: a.addr, id: a.addr})
+func (s *scenario) defaultPeers(self *fakeSentinel) (peers []member) {
+	for _, fake := range s.sentinels {
+		if fake != self && !fake.nextPollAt.IsZero() && (fake.report.peers == nil || len(fake.report.peers) > 0) {
+			peers = append(peers, member{addr: fake.addr, id: fake.addr})
 		}
 	}
 	return peers
@@ -330,9 +330,9 @@ func (s *scenario) defaultPeers(with *fakeSentinel) (peers []member) {
 // applyOutputs starts the work that the state machine requests, and prints its output.
 func (s *scenario) applyOutputs() {
 	if s.m.takePollRequest() {
-		for _, a := range s.sentinels {
-			if !a.nextPollAt.IsZero() && a.nextPollAt.After(s.now.Add(2*latency)) {
-				a.nextPollAt = s.now.Add(2 * latency)
+		for _, fake := range s.sentinels {
+			if !fake.nextPollAt.IsZero() && fake.nextPollAt.After(s.now.Add(2*latency)) {
+				fake.nextPollAt = s.now.Add(2 * latency)
 			}
 		}
 	}
@@ -350,8 +350,8 @@ func (s *scenario) applyOutputs() {
 		s.alert = on
 		s.printf("alert %v", on)
 	}
-	if short := !s.m.shortAlertDeadline().IsZero(); s.printAlerts && short != s.short {
-		s.short = short
+	if short := !s.m.shortAlertDeadline().IsZero(); s.printAlerts && short != s.shortAlert {
+		s.shortAlert = short
 		s.printf("short alert %v", short)
 	}
 	if v := s.m.view; v.Seq != s.seq {

@@ -17,8 +17,8 @@ func (s *mockCluster) addReplica(t *testing.T, fields map[string]string) (addr s
 	n := redistest.NewScriptedNode(t)
 	n.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", s.master.Addr() })
 	s.master.Update(func(st *redistest.NodeState) { st.Replicas = []string{n.Addr()} })
-	for _, one := range s.sentinels {
-		listReplica(one, n.Addr(), fields)
+	for _, sentinel := range s.sentinels {
+		listReplica(sentinel, n.Addr(), fields)
 	}
 	return n.Addr()
 }
@@ -31,13 +31,13 @@ func listReplica(s *redistest.ScriptedSentinel, addr string, fields map[string]s
 
 // newTestSwitchover waits until the reports of all Sentinels are processed, and returns a
 // switchover that has not started.
-func newTestSwitchover(t *testing.T, s *mockCluster, master string) *switchover {
-	conf, fo := fastConfig(s, len(s.sentinels))
+func newTestSwitchover(t *testing.T, cluster *mockCluster, master string) *switchover {
+	conf, fo := fastConfig(cluster, len(cluster.sentinels))
 	conf.Timeout = config.Duration(testTimeout)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
-	f.awaitSubscribed(len(s.sentinels))
-	for _, one := range s.sentinels {
-		eventually(t, "each Sentinel is polled again", func() bool { return f.sentinelStats(one.Addr()).Polls > 2 })
+	f.awaitSubscribed(len(cluster.sentinels))
+	for _, sentinel := range cluster.sentinels {
+		eventually(t, "each Sentinel is polled again", func() bool { return f.sentinelStats(sentinel.Addr()).Polls > 2 })
 	}
 	f.awaitServing(master)
 	return &switchover{
@@ -50,27 +50,27 @@ func newTestSwitchover(t *testing.T, s *mockCluster, master string) *switchover 
 func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 	for _, claim := range []string{"another master", "the replica is a master", "the same"} {
 		t.Run(claim, func(t *testing.T) {
-			st := newMockCluster(t, 3)
-			replica := st.addReplica(t, nil)
-			state := &redistest.MasterState{Addr: st.master.Addr(), Epoch: 1, Quorum: 1}
+			cluster := newMockCluster(t, 3)
+			replica := cluster.addReplica(t, nil)
+			state := &redistest.MasterState{Addr: cluster.master.Addr(), Epoch: 1, Quorum: 1}
 			switch claim {
 			case "another master":
 				state.Addr = "127.0.0.1:1"
 			case "the replica is a master":
 				state.Replicas = []redistest.PeerState{{Addr: replica, Fields: map[string]string{"role-reported": "master"}}}
 			case "the same": // TILT leaves the foreign Sentinel as the only one able to run a failover
-				for _, one := range st.sentinels {
-					one.Update(func(st *redistest.SentinelState) { st.Tilt = true })
+				for _, sentinel := range cluster.sentinels {
+					sentinel.Update(func(st *redistest.SentinelState) { st.Tilt = true })
 				}
 			}
 			foreign := redistest.NewScriptedSentinel(t)
-			st.sentinels = append(st.sentinels, foreign)
-			s := newTestSwitchover(t, st, st.master.Addr())
+			cluster.sentinels = append(cluster.sentinels, foreign)
+			s := newTestSwitchover(t, cluster, cluster.master.Addr())
 			foreign.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"] = state })
 			eventually(t, "the Sentinel is reported as foreign", func() bool {
 				stats := s.g.Stats()
-				for _, one := range stats.Sentinels {
-					if !one.Masters[0].Known {
+				for _, sentinel := range stats.Sentinels {
+					if !sentinel.Masters[0].Known {
 						return false
 					}
 				}
@@ -80,7 +80,7 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 			if err := s.check(t.Context()); (err != nil) != (claim == "the same") || s.via == foreign.Addr() {
 				t.Errorf("check = %v and chose Sentinel %q; the foreign Sentinel is %s", err, s.via, foreign.Addr())
 			}
-			if got := s.agreedMaster(); got != st.master.Addr() {
+			if got := s.agreedMaster(); got != cluster.master.Addr() {
 				t.Errorf("agreedMaster = %q, want the group's master", got)
 			}
 		})
@@ -89,46 +89,46 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 
 // A Sentinel that still records the replica as a master could revert its promotion.
 func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
-	st := newMockCluster(t, 3)
-	replica, late := st.addReplica(t, nil), st.sentinels[2]
-	listReplica(late, replica, map[string]string{"role-reported": "master"})
-	s := newTestSwitchover(t, st, st.master.Addr())
+	cluster := newMockCluster(t, 3)
+	replica, stale := cluster.addReplica(t, nil), cluster.sentinels[2]
+	listReplica(stale, replica, map[string]string{"role-reported": "master"})
+	s := newTestSwitchover(t, cluster, cluster.master.Addr())
 	s.candidates, s.DryRun = []replicationState{{addr: replica}}, true
-	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), late.Addr()+" still considers "+replica) {
+	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), stale.Addr()+" still considers "+replica) {
 		t.Errorf("dry run returned %v, want an error about the stale role", err)
 	}
-	s.DryRun, s.Say = false, func(string) { listReplica(late, replica, nil) }
+	s.DryRun, s.Say = false, func(string) { listReplica(stale, replica, nil) }
 	if err := s.awaitRolesRefreshed(t.Context()); err != nil {
 		t.Error(err)
 	}
-	if by, _ := s.findStaleRole(); by != "" {
-		t.Errorf("Sentinel %s still has a stale role", by)
+	if sentinel, _ := s.findStaleRole(); sentinel != "" {
+		t.Errorf("Sentinel %s still has a stale role", sentinel)
 	}
 }
 
-func TestDryRunWithAllPrioritiesZero(t *testing.T) {
-	st := newMockCluster(t, 3)
-	st.addReplica(t, map[string]string{"slave-priority": "0"})
-	s := newTestSwitchover(t, st, st.master.Addr())
+func TestDryRunFailsIfAllReplicaPrioritiesAreZero(t *testing.T) {
+	cluster := newMockCluster(t, 3)
+	cluster.addReplica(t, map[string]string{"slave-priority": "0"})
+	s := newTestSwitchover(t, cluster, cluster.master.Addr())
 	s.DryRun = true
-	if err := s.check(t.Context()); !strings.Contains(fmt.Sprint(err), "no replica of "+st.master.Addr()+" can take over") {
+	if err := s.check(t.Context()); !strings.Contains(fmt.Sprint(err), "no replica of "+cluster.master.Addr()+" can take over") {
 		t.Error(err)
 	}
 }
 
 // startRealNodes starts a real master and replica, and a scripted Sentinel that never reconfigures
 // them.
-func startRealNodes(t *testing.T) (st *mockCluster, master, replica *redistest.Node) {
+func startRealNodes(t *testing.T) (cluster *mockCluster, master, replica *redistest.Node) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: testTimeout})
 	c.Sentinels[0].Kill()
-	st = newMockCluster(t, 1)
-	st.sentinels[0].Update(func(st *redistest.SentinelState) {
+	cluster = newMockCluster(t, 1)
+	cluster.sentinels[0].Update(func(st *redistest.SentinelState) {
 		st.Masters["mymaster"] = &redistest.MasterState{Addr: c.Nodes[0].Addr, Epoch: 1, Quorum: 1}
 	})
-	return st, c.Nodes[0], c.Nodes[1]
+	return cluster, c.Nodes[0], c.Nodes[1]
 }
 
 func mustDo(t *testing.T, n *redistest.Node, words ...any) string {
@@ -142,36 +142,36 @@ func mustDo(t *testing.T, n *redistest.Node, words ...any) string {
 
 // Two switchovers fence writers on the same master. The test tries every interleaving of the first
 // one's fence and restore with the steps of the second.
-func TestConcurrentWriterFences(t *testing.T) {
-	st, master, _ := startRealNodes(t)
-	fresh := newTestSwitchover(t, st, master.Addr)
+func TestConcurrentSwitchoversDoNotShareWriterFence(t *testing.T) {
+	cluster, master, _ := startRealNodes(t)
+	template := newTestSwitchover(t, cluster, master.Addr)
 	const steps, before = 8, "[min-replicas-to-write 1]"
-	for begins := range steps {
-		for ends := begins; ends < steps; ends++ {
+	for fenceStep := range steps {
+		for restoreStep := fenceStep; restoreStep < steps; restoreStep++ {
 			mustDo(t, master, "CONFIG", "SET", minReplicasSetting, 1)
-			one, other, step, fenced := *fresh, *fresh, 0, false
+			first, second, step, fenced := *template, *template, 0, false
 			next := func() {
-				if step == begins {
-					fenced = one.fenceWriters(t.Context()) == nil
+				if step == fenceStep {
+					fenced = first.fenceWriters(t.Context()) == nil
 				}
-				if step == ends {
+				if step == restoreStep {
 					if fenced && mustDo(t, master, "CONFIG", "GET", minReplicasSetting) == before {
-						t.Errorf("steps %d to %d: the second switchover lifted the first one's fence", begins, ends)
+						t.Errorf("steps %d to %d: the second switchover lifted the first one's fence", fenceStep, restoreStep)
 					}
-					one.restoreSettings()
+					first.restoreSettings()
 					fenced = false
 				}
 				step++
 			}
-			other.beforeEachDial(next)
-			if other.fenceWriters(t.Context()) == nil && fenced {
-				t.Errorf("steps %d to %d: both switchovers acquired the fence", begins, ends)
+			second.beforeEachDial(next)
+			if second.fenceWriters(t.Context()) == nil && fenced {
+				t.Errorf("steps %d to %d: both switchovers acquired the fence", fenceStep, restoreStep)
 			}
-			for other.restoreSettings(); step < steps; {
+			for second.restoreSettings(); step < steps; {
 				next()
 			}
 			if got := mustDo(t, master, "CONFIG", "GET", minReplicasSetting); got != before {
-				t.Errorf("steps %d to %d: setting = %s, want the original value", begins, ends, got)
+				t.Errorf("steps %d to %d: setting = %s, want the original value", fenceStep, restoreStep, got)
 			}
 		}
 	}
@@ -191,10 +191,10 @@ func (s *switchover) beforeEachDial(do func()) {
 // A switchover preserves settings that an operator changes just before the fence or while a replica
 // is preferred.
 func TestSwitchoverKeepsAnOperatorsSettings(t *testing.T) {
-	st, master, replica := startRealNodes(t)
-	listReplica(st.sentinels[0], replica.Addr, map[string]string{"slave-priority": "1"})
-	s := newTestSwitchover(t, st, master.Addr)
-	s.target, s.via = replica.Addr, st.sentinels[0].Addr()
+	cluster, master, replica := startRealNodes(t)
+	listReplica(cluster.sentinels[0], replica.Addr, map[string]string{"slave-priority": "1"})
+	s := newTestSwitchover(t, cluster, master.Addr)
+	s.target, s.via = replica.Addr, cluster.sentinels[0].Addr()
 	if err := s.preferTarget(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -218,9 +218,9 @@ func TestSwitchoverKeepsAnOperatorsSettings(t *testing.T) {
 
 // The old master is not demoted if Sentinel promotes a replica that the switchover did not wait for
 // and that lacks writes.
-func TestSwitchoverDoesNotDemoteBelowItsOffset(t *testing.T) {
-	st, master, replica := startRealNodes(t)
-	s := newTestSwitchover(t, st, master.Addr)
+func TestSwitchoverSkipsDemotionIfNewMasterLacksWrites(t *testing.T) {
+	cluster, master, replica := startRealNodes(t)
+	s := newTestSwitchover(t, cluster, master.Addr)
 	mustDo(t, master, "SET", "both", "have it")
 	eventually(t, "the key is replicated", func() bool { return mustDo(t, replica, "DBSIZE") != "0" })
 	mustDo(t, replica, "REPLICAOF", "NO", "ONE")
@@ -229,7 +229,7 @@ func TestSwitchoverDoesNotDemoteBelowItsOffset(t *testing.T) {
 	if err := s.awaitOffsets(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	st.sentinels[0].SwitchMaster("mymaster", replica.Addr, 2)
+	cluster.sentinels[0].SwitchMaster("mymaster", replica.Addr, 2)
 	eventually(t, "the replica is served", func() bool { return s.agreedMaster() == replica.Addr })
 	output := ""
 	s.Say = func(line string) { output += line }

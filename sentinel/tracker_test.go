@@ -43,8 +43,8 @@ func newTestTracker(t *testing.T) *testTracker {
 		p.finishedAt, p.reason = time.Now(), p.status.String()
 		return p
 	}
-	r := options{release: config.Confirmed, fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}
-	tr.Tracker = newTracker("mymaster", r, probe, nil, func() { tr.polls.Add(1) }, zerolog.Nop())
+	opts := options{release: config.Confirmed, fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}
+	tr.Tracker = newTracker("mymaster", opts, probe, nil, func() { tr.polls.Add(1) }, zerolog.Nop())
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { tr.run(ctx) })
@@ -91,7 +91,7 @@ func TestViewSinceIsPublicationTime(t *testing.T) {
 }
 
 // A fence is logged as a warning, unless it is part of a requested switchover.
-func TestFenceLogLevel(t *testing.T) {
+func TestOnlyUnrequestedFenceLogsWarning(t *testing.T) {
 	for level, requested := range map[string]bool{"info": true, "warn": false} {
 		var log strings.Builder
 		s := newScenario(t)
@@ -124,11 +124,11 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		}
 		<-time.After(500 * time.Millisecond) // let minProbeInterval pass since the last probe
 		before := tr.probes.Load()
-		var storm sync.WaitGroup
+		var wg sync.WaitGroup
 		for range 10_000 {
-			storm.Go(func() { tr.Doubt(v, "connection reset") })
+			wg.Go(func() { tr.Doubt(v, "connection reset") })
 		}
-		storm.Wait()
+		wg.Wait()
 		synctest.Wait()
 		// The first doubt triggers a probe immediately. One more may be queued behind it.
 		if n := tr.probes.Load() - before; n != 1 {
@@ -162,7 +162,7 @@ func TestDoubtProbesAreRateLimited(t *testing.T) {
 	})
 }
 
-func TestDoubtConfirmed(t *testing.T) {
+func TestConfirmedDoubtSupersedesView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
 		tr.reportAll(nodeA, 1, "master")
@@ -176,8 +176,8 @@ func TestDoubtConfirmed(t *testing.T) {
 		if took := time.Since(start); took != 0 {
 			t.Errorf("the View was superseded after %v, want 0", took)
 		}
-		if now := tr.View(); now.State != Doubt || now.Seq != v.Seq+1 || now.Reason != "gone" {
-			t.Errorf("%+v", now)
+		if current := tr.View(); current.State != Doubt || current.Seq != v.Seq+1 || current.Reason != "gone" {
+			t.Errorf("%+v", current)
 		}
 		probes := tr.probes.Load()
 		tr.Doubt(v, "late")
@@ -186,8 +186,8 @@ func TestDoubtConfirmed(t *testing.T) {
 			t.Error("a doubt about a superseded View triggered a probe")
 		}
 		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
-		now := tr.View()
-		<-now.Superseded()
+		current := tr.View()
+		<-current.Superseded()
 		if v := tr.View(); !v.Serving() || v.Master != nodeA {
 			t.Errorf("%+v", v)
 		}
@@ -196,7 +196,7 @@ func TestDoubtConfirmed(t *testing.T) {
 
 // A slow command does not stop a master from being served, unless a majority of the Sentinels
 // considers it down.
-func TestHungMaster(t *testing.T) {
+func TestHungMasterIsServedUntilSentinelsReportItDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
 		tr.reportAll(nodeA, 1, "master")
@@ -282,7 +282,7 @@ func TestViewsArePublishedInOrder(t *testing.T) {
 
 // A failover event fences immediately, even with a probe in flight, and triggers a poll of the
 // Sentinels.
-func TestEventFences(t *testing.T) {
+func TestFailoverEventFencesImmediately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
 		tr.reportAll(nodeA, 1, "master")

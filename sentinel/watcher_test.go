@@ -49,9 +49,9 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 }
 
 // fastConfig returns a configuration with short intervals that lists the cluster's first Sentinels.
-func fastConfig(s *mockCluster, first int) (config.Sentinel, config.Failover) {
+func fastConfig(s *mockCluster, configured int) (config.Sentinel, config.Failover) {
 	var addrs []string
-	for _, sentinel := range s.sentinels[:first] {
+	for _, sentinel := range s.sentinels[:configured] {
 		addrs = append(addrs, sentinel.Addr())
 	}
 	conf, fo := defaultConfig(addrs)
@@ -80,7 +80,7 @@ func (f *testGroup) awaitSubscribed(n int) {
 
 // One configured Sentinel is enough to discover the others, and to notice when one changes its
 // address.
-func TestDiscovery(t *testing.T) {
+func TestSentinelsAreDiscoveredFromOneAddress(t *testing.T) {
 	s := newMockCluster(t, 3)
 	conf, fo := fastConfig(s, 1)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
@@ -139,13 +139,13 @@ func TestUnknownMasterErrorLimitsTheList(t *testing.T) {
 
 // Each problem with a Sentinel is reported with a clear message, and the master is served through
 // the other Sentinels.
-func TestSentinelErrorMessages(t *testing.T) {
+func TestSentinelErrorsAreReportedClearly(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		inject func(*redistest.ScriptedSentinel)
-		login  config.Login
-		want   string
-		polls  bool // polls still succeed
+		name         string
+		inject       func(*redistest.ScriptedSentinel)
+		login        config.Login
+		want         string
+		pollsSucceed bool // polls still succeed
 	}{
 		{"refused", func(s *redistest.ScriptedSentinel) { s.RefuseConns() }, config.Login{}, "connection refused", false},
 		{"silent", func(s *redistest.ScriptedSentinel) { s.SetSilent(true) }, config.Login{}, "no reply within sentinel.timeout", false},
@@ -194,12 +194,12 @@ func TestSentinelErrorMessages(t *testing.T) {
 			var got SentinelStats
 			eventually(t, "the error is reported: "+c.want, func() bool {
 				got = f.sentinelStats(bad.Addr())
-				return strings.Contains(sentinelErrors(got), c.want) && (got.Connected || !c.polls)
+				return strings.Contains(sentinelErrors(got), c.want) && (got.Connected || !c.pollsSucceed)
 			})
 			if strings.Contains(sentinelErrors(got), "secret") {
 				t.Errorf("the error leaks the password: %s", sentinelErrors(got))
 			}
-			if !c.polls && (got.Connected || got.ErrorCount == 0) {
+			if !c.pollsSucceed && (got.Connected || got.ErrorCount == 0) {
 				t.Errorf("%+v", got)
 			}
 		})
@@ -208,7 +208,7 @@ func TestSentinelErrorMessages(t *testing.T) {
 
 // One of three Sentinels sends an impossibly large bulk length. The master is still served, and the
 // stats show the error.
-func TestSentinelWithOversizedReply(t *testing.T) {
+func TestOversizedSentinelReplyIsReported(t *testing.T) {
 	for _, command := range []string{"HELLO", "INFO", "SENTINEL MYID", "SENTINEL REPLICAS", "PSUBSCRIBE", "PING"} {
 		t.Run(command, func(t *testing.T) {
 			s := newMockCluster(t, 3)
@@ -226,7 +226,7 @@ func TestSentinelWithOversizedReply(t *testing.T) {
 
 // Hanging lookups of replica and Sentinel names do not delay the master. A lookup of the master's
 // name outlives the probe timeout, and appears in the reason while it is pending.
-func TestHangingDNSLookups(t *testing.T) {
+func TestHangingDNSLookupsDoNotDelayMaster(t *testing.T) {
 	s := newMockCluster(t, 1)
 	host, port, _ := net.SplitHostPort(s.master.Addr())
 	s.sentinels[0].Update(func(st *redistest.SentinelState) {
@@ -237,14 +237,14 @@ func TestHangingDNSLookups(t *testing.T) {
 	})
 	conf, fo := fastConfig(s, 1)
 	f := testGroup{T: t, group: New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())}
-	answer := make(chan struct{})
+	dnsReady := make(chan struct{})
 	f.group.resolver.lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
 		if name != "master.example" {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		select {
-		case <-answer:
+		case <-dnsReady:
 			return parseAddrs(host), nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
@@ -261,13 +261,13 @@ func TestHangingDNSLookups(t *testing.T) {
 	})
 	polls := s.sentinels[0].CountCommands("SENTINEL MASTER")
 	eventually(t, "the Sentinel is polled again", func() bool { return s.sentinels[0].CountCommands("SENTINEL MASTER") > polls+1 })
-	close(answer)
+	close(dnsReady)
 	eventually(t, "the master is served", func() bool { return view().Serving() && view().Master == s.master.Addr() })
 }
 
 // A Sentinel that keeps disconnecting after its reply is redialled with backoff. A refused
 // connection is retried quickly, and a stable one resets the backoff.
-func TestReconnectBackoff(t *testing.T) {
+func TestReconnectBackoffGrowsAndResets(t *testing.T) {
 	var retry backoff
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
@@ -290,7 +290,7 @@ func TestReconnectBackoff(t *testing.T) {
 }
 
 // A Sentinel without SENTINEL MYID (before 6.2) is identified by its address.
-func TestSentinelWithoutMyID(t *testing.T) {
+func TestSentinelWithoutMyIDIsIdentifiedByAddress(t *testing.T) {
 	s := newMockCluster(t, 1)
 	s.sentinels[0].Handle("SENTINEL MYID", redistest.Error("ERR Unknown sentinel subcommand 'MYID'"))
 	s.sentinels[0].Handle("HELLO", redistest.Error("ERR unknown command `HELLO`"))
@@ -305,14 +305,14 @@ func TestSentinelWithoutMyID(t *testing.T) {
 
 // A half-open subscription looks like an idle one, so it is pinged, closed and reopened. A
 // malformed message also reopens it. Neither affects the master.
-func TestSubscriptionRenewed(t *testing.T) {
+func TestBrokenSubscriptionIsReopened(t *testing.T) {
 	skipIfShort(t)
 	s := newMockCluster(t, 1)
 	sentinel := s.sentinels[0]
 	conf, fo := fastConfig(s, 1)
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitSubscribed(1)
-	renewed := func(what string, inject func()) {
+	checkReopened := func(what string, inject func()) {
 		t.Helper()
 		before := sentinel.CountCommands("PSUBSCRIBE")
 		inject()
@@ -322,10 +322,10 @@ func TestSubscriptionRenewed(t *testing.T) {
 	}
 	pings := sentinel.CountCommands("PING")
 	eventually(t, "the Sentinel is pinged", func() bool { return sentinel.CountCommands("PING") > pings })
-	renewed("an unanswered ping", func() { sentinel.Handle("PING", func(*redistest.Conn, []string) {}) })
-	renewed("a malformed message", func() { sentinel.Handle("PING", redistest.Raw("*0\r\n")) })
-	renewed("half a message", func() { sentinel.Handle("PING", redistest.PartialReply("*4\r\n$8\r\npmess")) })
-	renewed("a closed connection", sentinel.CloseConns)
+	checkReopened("an unanswered ping", func() { sentinel.Handle("PING", func(*redistest.Conn, []string) {}) })
+	checkReopened("a malformed message", func() { sentinel.Handle("PING", redistest.Raw("*0\r\n")) })
+	checkReopened("half a message", func() { sentinel.Handle("PING", redistest.PartialReply("*4\r\n$8\r\npmess")) })
+	checkReopened("a closed connection", sentinel.CloseConns)
 	if f.tracker.View().Master != s.master.Addr() {
 		t.Errorf("%+v", f.tracker.View())
 	}
@@ -333,7 +333,7 @@ func TestSubscriptionRenewed(t *testing.T) {
 
 // The accepted address and epoch always belong together, even if the master changes between two
 // replies of one poll.
-func TestMasterChangesDuringPoll(t *testing.T) {
+func TestPollNeverPairsOldAddressWithNewEpoch(t *testing.T) {
 	s := newMockCluster(t, 1)
 	sentinel := s.sentinels[0]
 	other := redistest.NewScriptedNode(t)
@@ -341,14 +341,14 @@ func TestMasterChangesDuringPoll(t *testing.T) {
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(s.master.Addr())
 	var replies []redistest.Handler
-	pair := func(addr string) redistest.Handler {
+	replyWithAddr := func(addr string) redistest.Handler {
 		host, port, _ := net.SplitHostPort(addr)
 		return func(c *redistest.Conn, _ []string) { c.WriteStrings(host, port) }
 	}
 	for range 20 { // old address, new epoch, new address
-		replies = append(replies, pair(s.master.Addr()), pair(other.Addr()))
+		replies = append(replies, replyWithAddr(s.master.Addr()), replyWithAddr(other.Addr()))
 	}
-	sentinel.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.Sequence(append(replies, pair(other.Addr()))...))
+	sentinel.Handle("SENTINEL GET-MASTER-ADDR-BY-NAME", redistest.Sequence(append(replies, replyWithAddr(other.Addr()))...))
 	sentinel.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Epoch = 2 })
 	f.awaitServing(other.Addr())
 	for _, v := range f.viewsFrom(0) {
@@ -378,7 +378,7 @@ func TestEventTriggersPollOfAllSentinels(t *testing.T) {
 
 // holdfast follows a switch even while the leader's SENTINEL MASTER reply pairs the old address
 // with the new epoch.
-func TestFollowsMasterSwitch(t *testing.T) {
+func TestTrackerFollowsSwitchWhileLeaderListsOldAddress(t *testing.T) {
 	s := newMockCluster(t, 3)
 	other := redistest.NewScriptedNode(t)
 	conf, fo := fastConfig(s, 3)
@@ -446,7 +446,7 @@ func goroutineStacks() string {
 }
 
 // The address map applies to both masters and Sentinels.
-func TestAddressMap(t *testing.T) {
+func TestAddressMapAppliesToMastersAndSentinels(t *testing.T) {
 	s := newMockCluster(t, 2)
 	for i, sentinel := range s.sentinels {
 		sentinel.Update(func(st *redistest.SentinelState) {

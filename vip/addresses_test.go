@@ -23,14 +23,14 @@ func TestAddressMismatchRaisesAlarmWithoutTakeover(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, w, extra := lan.New(t, 2), mediumMulticast, netip.MustParseAddr("10.78.0.101")
-			if w.ipv6 = c.ipv6; c.ipv6 {
+			l, vr, extra := lan.New(t, 2), mediumMulticast, netip.MustParseAddr("10.78.0.101")
+			if vr.ipv6 = c.ipv6; c.ipv6 {
 				extra = netip.MustParseAddr("fd00:78::101")
 			}
-			owners := l.WatchOwners(t, w.address())
+			owners := l.WatchOwners(t, vr.address())
 			var nodes []*testNode
 			for i, h := range l.Nodes {
-				v := w.vipConfig(l, 200-100*i)
+				v := vr.vipConfig(l, 200-100*i)
 				if i == c.extraOn {
 					v.Addresses = append(v.Addresses, extra)
 				}

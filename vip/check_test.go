@@ -14,7 +14,7 @@ import (
 )
 
 // Check reports problems and changes nothing, not even the addresses of a running master.
-func TestCheck(t *testing.T) {
+func TestCheckReportsProblemsAndChangesNothing(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		modify      func(*config.VIP)

@@ -2,7 +2,7 @@ package vip
 
 import "testing"
 
-func TestDeprecatedFit(t *testing.T) {
+func TestDeprecatedFitFieldMapsToStanding(t *testing.T) {
 	s := newScenario(t)
 	for _, c := range []struct {
 		name     string

@@ -18,18 +18,18 @@ func TestEqualPriorityDoesNotPreempt(t *testing.T) {
 	t.Parallel()
 	for _, impls := range routerPairs {
 		t.Run(fmt.Sprint(impls), func(t *testing.T) {
-			s := startEnvWithPriorities(t, mediumMulticast, equalPriorities, impls...)
-			if n := s.nodes[1]; n != nil {
+			env := startEnvWithPriorities(t, mediumMulticast, equalPriorities, impls...)
+			if n := env.nodes[1]; n != nil {
 				start := time.Now()
 				n.awaitStats(t, "adverts from the master for longer than Master_Down_Interval", func(st Stats) bool {
-					return st.Peer != nil && st.Peer.Heard.Sub(start) > s.variant.masterDownInterval(100)
+					return st.Peer != nil && st.Peer.Heard.Sub(start) > env.variant.masterDownInterval(100)
 				})
 			} else {
-				before := s.nodes[0].stats(t)
-				s.nodes[0].awaitStats(t, "five more adverts sent", func(st Stats) bool { return st.Sent > before.Sent+4 })
+				before := env.nodes[0].stats(t)
+				env.nodes[0].awaitStats(t, "five more adverts sent", func(st Stats) bool { return st.Sent > before.Sent+4 })
 			}
-			if m := s.owners.Moves(time.Time{}); m != 1 {
-				t.Errorf("address moved %d times, want 1", m)
+			if moves := env.owners.Moves(time.Time{}); moves != 1 {
+				t.Errorf("address moved %d times, want 1", moves)
 			}
 		})
 	}
@@ -39,19 +39,19 @@ func TestEqualPriorityDoesNotPreempt(t *testing.T) {
 // the clients follow.
 func TestEqualPriorityGreaterAddressWins(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastMulticast, fastUnicast, fastUnicast6} {
+	for _, vr := range []variant{fastMulticast, fastUnicast, fastUnicast6} {
 		for _, impls := range routerPairs {
-			t.Run(fmt.Sprintf("%v/%v", w, impls), func(t *testing.T) {
-				s := startEnvWithPriorities(t, w, equalPriorities, impls...)
-				s.IsolateNodes(t)
-				s.owners.Await(t, "n1", "n2")
+			t.Run(fmt.Sprintf("%v/%v", vr, impls), func(t *testing.T) {
+				env := startEnvWithPriorities(t, vr, equalPriorities, impls...)
+				env.IsolateNodes(t)
+				env.owners.Await(t, "n1", "n2")
 				joined := time.Now()
-				s.ReconnectNodes(t)
-				s.awaitOwner(t, "n2")
-				s.checkNewConns(t, "n2")
+				env.ReconnectNodes(t)
+				env.awaitOwner(t, "n2")
+				env.checkNewConns(t, "n2")
 				wait(time.Second) // an outage may still begin
-				if o := s.probe.LongestOutage(joined); o > time.Second {
-					t.Errorf("outage = %v, want at most 1s", o)
+				if outage := env.probe.LongestOutage(joined); outage > time.Second {
+					t.Errorf("outage = %v, want at most 1s", outage)
 				}
 			})
 		}
@@ -65,21 +65,21 @@ func TestFrozenMasterResumesAsBackup(t *testing.T) {
 	t.Parallel()
 	for _, peer := range []routerImpl{implHoldfast, implKeepalived} {
 		t.Run(string(peer), func(t *testing.T) {
-			s := startEnvWithPriorities(t, slowMulticast, equalPriorities, implHoldfast, peer)
+			env := startEnvWithPriorities(t, slowMulticast, equalPriorities, implHoldfast, peer)
 			start := time.Now()
-			s.procs[0].Freeze()
-			s.awaitOwner(t, "n2")
-			s.procs[0].Thaw()
+			env.procs[0].Freeze()
+			env.awaitOwner(t, "n2")
+			env.procs[0].Thaw()
 			// It either steps down for the queued adverts or detects the stall itself.
-			s.nodes[0].awaitStats(t, "backup state, with adverts for longer than Master_Down_Interval", func(st Stats) bool {
+			env.nodes[0].awaitStats(t, "backup state, with adverts for longer than Master_Down_Interval", func(st Stats) bool {
 				return st.State == Backup && st.Since.After(start) && st.Peer != nil &&
-					st.Peer.Heard.Sub(st.Since) > s.variant.masterDownInterval(100)
+					st.Peer.Heard.Sub(st.Since) > env.variant.masterDownInterval(100)
 			})
-			s.awaitOwner(t, "n2")
-			s.checkOverlap(t, start, 0)
-			s.checkNewConns(t, "n2")
-			if m := s.owners.Moves(start); m != 1 {
-				t.Errorf("address moved %d times, want 1", m)
+			env.awaitOwner(t, "n2")
+			env.checkOverlap(t, start, 0)
+			env.checkNewConns(t, "n2")
+			if moves := env.owners.Moves(start); moves != 1 {
+				t.Errorf("address moved %d times, want 1", moves)
 			}
 		})
 	}
@@ -90,18 +90,18 @@ func TestFrozenMasterResumesAsBackup(t *testing.T) {
 func TestFrozenBackupDoesNotTakeOver(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	for _, owner := range []routerImpl{implHoldfast, implKeepalived} {
-		t.Run(string(owner), func(t *testing.T) {
-			s := startEnv(t, mediumMulticast, owner, implHoldfast)
+	for _, masterImpl := range []routerImpl{implHoldfast, implKeepalived} {
+		t.Run(string(masterImpl), func(t *testing.T) {
+			env := startEnv(t, mediumMulticast, masterImpl, implHoldfast)
 			start := time.Now()
-			s.procs[1].Freeze()
-			wait(2 * s.variant.masterDownInterval(150))
-			s.procs[1].Thaw()
+			env.procs[1].Freeze()
+			wait(2 * env.variant.masterDownInterval(150))
+			env.procs[1].Thaw()
 			thawed := time.Now()
-			s.nodes[1].awaitStats(t, "adverts from the master for longer than Master_Down_Interval", func(st Stats) bool {
-				return st.Peer != nil && st.Peer.Heard.Sub(thawed) > s.variant.masterDownInterval(150)
+			env.nodes[1].awaitStats(t, "adverts from the master for longer than Master_Down_Interval", func(st Stats) bool {
+				return st.Peer != nil && st.Peer.Heard.Sub(thawed) > env.variant.masterDownInterval(150)
 			})
-			if st := s.nodes[1].stats(t); st.Transitions[Master] > 0 || s.owners.Moves(start) > 0 {
+			if st := env.nodes[1].stats(t); st.Transitions[Master] > 0 || env.owners.Moves(start) > 0 {
 				t.Errorf("backup took over; stats = %+v", st)
 			}
 		})

@@ -23,23 +23,23 @@ type testEnv struct {
 
 // startEnv starts one router per implementation, with descending priorities. It marks the test as
 // parallel.
-func startEnv(t *testing.T, w variant, impls ...routerImpl) *testEnv {
+func startEnv(t *testing.T, vr variant, impls ...routerImpl) *testEnv {
 	t.Helper()
-	return startEnvWithPriorities(t, w, []int{200, 150, 100}, impls...)
+	return startEnvWithPriorities(t, vr, []int{200, 150, 100}, impls...)
 }
 
 // startEnvWithPriorities is startEnv with the given priorities. The first node starts first.
-func startEnvWithPriorities(t *testing.T, w variant, priorities []int, impls ...routerImpl) *testEnv {
+func startEnvWithPriorities(t *testing.T, vr variant, priorities []int, impls ...routerImpl) *testEnv {
 	t.Helper()
 	t.Parallel()
-	env := &testEnv{LAN: lan.New(t, len(impls)), variant: w}
-	env.owners, env.probe = env.WatchOwners(t, w.address()), env.LAN.StartProbe(t, w.address())
-	for i, m := range impls {
-		if m == implKeepalived {
+	env := &testEnv{LAN: lan.New(t, len(impls)), variant: vr}
+	env.owners, env.probe = env.WatchOwners(t, vr.address()), env.LAN.StartProbe(t, vr.address())
+	for i, impl := range impls {
+		if impl == implKeepalived {
 			redistest.RequirePrograms(t, "keepalived")
 			env.Nodes[i].Serve(t)
 		}
-		p, n := m.start(t, env.LAN, env.Nodes[i], w, priorities[i])
+		p, n := impl.start(t, env.LAN, env.Nodes[i], vr, priorities[i])
 		env.procs, env.nodes = append(env.procs, p), append(env.nodes, n)
 		env.owners.Await(t, "n1")
 	}
@@ -95,8 +95,8 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			env.awaitOwner(t, "n2")
 			env.checkOverlap(t, start, 0)
 			env.checkNewConns(t, "n2")
-			if o := env.probe.LongestOutage(start); o > env.variant.masterDownInterval(150)+time.Second {
-				t.Errorf("outage = %v, want at most Master_Down_Interval + 1s", o)
+			if outage := env.probe.LongestOutage(start); outage > env.variant.masterDownInterval(150)+time.Second {
+				t.Errorf("outage = %v, want at most Master_Down_Interval + 1s", outage)
 			}
 		})
 		t.Run("frozen/"+string(backup), func(t *testing.T) {
@@ -115,8 +115,8 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 			}
 			env.awaitOwner(t, "n1")
 			env.checkOverlap(t, thawed, 200*time.Millisecond)
-			if o := env.probe.LongestOutage(thawed); o > time.Second {
-				t.Errorf("outage after thawing = %v, want at most 1s", o)
+			if outage := env.probe.LongestOutage(thawed); outage > time.Second {
+				t.Errorf("outage after thawing = %v, want at most 1s", outage)
 			}
 			env.checkNewConns(t, "n1")
 		})
@@ -126,7 +126,7 @@ func TestDeadMasterLosesAddress(t *testing.T) {
 // With a 100 ms interval, both nodes have the address for a while. The overlap is at most the
 // minimum lifetime, plus the second that the kernel may take to remove the address, minus the time
 // that the backup waits.
-func TestDeadMasterOverlapWithShortInterval(t *testing.T) {
+func TestDeadMasterOverlapIsBoundedWithShortInterval(t *testing.T) {
 	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
 	start := time.Now()
 	env.procs[0].Kill()
@@ -137,7 +137,7 @@ func TestDeadMasterOverlapWithShortInterval(t *testing.T) {
 
 // A stall shorter than the lease changes nothing. After a longer one, the master must win the
 // election again.
-func TestMasterStall(t *testing.T) {
+func TestStalledMasterKeepsOrRegainsAddress(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	t.Run("short", func(t *testing.T) {
@@ -173,8 +173,8 @@ func TestMasterStall(t *testing.T) {
 		thawed := time.Now()
 		env.awaitOwner(t, "n1")
 		env.checkOverlap(t, start, 2*time.Second)
-		if o := env.probe.LongestOutage(thawed); o > time.Second {
-			t.Errorf("outage after thawing = %v, want at most 1s", o)
+		if outage := env.probe.LongestOutage(thawed); outage > time.Second {
+			t.Errorf("outage after thawing = %v, want at most 1s", outage)
 		}
 	})
 }
@@ -202,8 +202,8 @@ func TestLinkDownReleasesAddress(t *testing.T) {
 				f.reconnect(env.Nodes[0], t)
 				env.awaitOwner(t, "n1")
 				env.checkOverlap(t, restoredAt, 200*time.Millisecond)
-				if o := env.probe.LongestOutage(restoredAt); o > time.Second {
-					t.Errorf("outage after the link came back = %v, want at most 1s", o)
+				if outage := env.probe.LongestOutage(restoredAt); outage > time.Second {
+					t.Errorf("outage after the link came back = %v, want at most 1s", outage)
 				}
 			})
 		}
@@ -212,33 +212,33 @@ func TestLinkDownReleasesAddress(t *testing.T) {
 
 // When a silent partition heals, one of the two masters steps down, and the clients follow within a
 // second, in every round.
-func TestPartitionHeals(t *testing.T) {
+func TestOneMasterStepsDownWhenPartitionHeals(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, slowMulticast} {
+	for _, vr := range []variant{fastMulticast, fastUnicast, fastMulticast6, slowMulticast} {
 		for _, impls := range [][]routerImpl{{implHoldfast, implHoldfast}, {implHoldfast, implKeepalived}, {implKeepalived, implHoldfast}, {implHoldfast, implHoldfast, implHoldfast}} {
-			t.Run(fmt.Sprintf("%v/%v", w, impls), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%v/%v", vr, impls), func(t *testing.T) {
 				rounds := 3
-				if w.interval >= time.Second {
+				if vr.interval >= time.Second {
 					skipIfShort(t)
 					rounds = 2
 				}
-				env := startEnv(t, w, impls...)
+				env := startEnv(t, vr, impls...)
 				for round := range rounds {
 					env.Nodes[0].Partition(t)
 					env.owners.Await(t, "n1", "n2")
 					env.probe.Await(t, "n2")
 					// Heal at a different point of the advert interval in each round.
-					wait(time.Duration(round) * w.interval / 3)
+					wait(time.Duration(round) * vr.interval / 3)
 					healed := time.Now()
 					env.Nodes[0].Heal(t)
 					env.owners.Await(t, "n1")
 					resolved := time.Since(healed)
 					env.probe.Await(t, "n1")
 					wait(time.Second) // an outage may still begin
-					o := env.probe.LongestOutage(healed)
-					t.Logf("one owner after %v, outage %v", resolved, o)
-					if o > time.Second {
-						t.Errorf("outage after the partition healed = %v, want at most 1s", o)
+					outage := env.probe.LongestOutage(healed)
+					t.Logf("one owner after %v, outage %v", resolved, outage)
+					if outage > time.Second {
+						t.Errorf("outage after the partition healed = %v, want at most 1s", outage)
 					}
 				}
 			})
@@ -256,8 +256,8 @@ func TestSplitBrainResolves(t *testing.T) {
 	joined := time.Now()
 	env.awaitOwner(t, "n1")
 	wait(time.Second) // an outage may still begin
-	if o := env.probe.LongestOutage(joined); o > time.Second {
-		t.Errorf("outage = %v, want at most 1s", o)
+	if outage := env.probe.LongestOutage(joined); outage > time.Second {
+		t.Errorf("outage = %v, want at most 1s", outage)
 	}
 }
 
@@ -277,8 +277,8 @@ func TestThreeNodesTakeOverByPriority(t *testing.T) {
 			env.checkOverlap(t, stopped, 0)
 			implHoldfast.start(t, env.LAN, env.Nodes[0], env.variant, 200)
 			env.awaitOwner(t, "n1")
-			if env := env.nodes[2].stats(t); env.State != Backup || env.Peer == nil || env.Peer.Priority != 200 {
-				t.Errorf("stats of n3 = %+v, want a backup whose peer has priority 200", env)
+			if st := env.nodes[2].stats(t); st.State != Backup || st.Peer == nil || st.Peer.Priority != 200 {
+				t.Errorf("stats of n3 = %+v, want a backup whose peer has priority 200", st)
 			}
 		})
 	}
@@ -306,8 +306,8 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 			nodes[0].sendCommand(t, "unfit the master is not verified")
 			env.awaitOwner(t, "n2")
 			env.checkOverlap(t, start, 0)
-			if o := probe.LongestOutage(start); o > time.Second {
-				t.Errorf("outage = %v, want at most 1s", o)
+			if outage := probe.LongestOutage(start); outage > time.Second {
+				t.Errorf("outage = %v, want at most 1s", outage)
 			}
 			conn.AwaitClose(t)
 			nodes[0].awaitStats(t, "Fault state with the reason", func(st Stats) bool { return st.State == Fault && st.Why == "the master is not verified" })
@@ -321,7 +321,7 @@ func TestUnfitMasterReleasesAddress(t *testing.T) {
 
 // The node that runs the Redis master is preferred: immediately if there is no VRRP master yet, and
 // otherwise only after localMasterDelay.
-func TestPreferLocalMaster(t *testing.T) {
+func TestNodeWithLocalRedisMasterIsPreferred(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	l := lan.New(t, 2)
@@ -343,13 +343,13 @@ func TestPreferLocalMaster(t *testing.T) {
 	if took := time.Since(moved); took < localMasterDelay {
 		t.Errorf("address moved after %v, want at least %v", took, localMasterDelay)
 	}
-	if env := nodes[0].stats(t); env.Priority != (Priority{Configured: 110, Effective: 160}) {
-		t.Errorf("priority = %+v, want 110 configured and 160 effective", env.Priority)
+	if st := nodes[0].stats(t); st.Priority != (Priority{Configured: 110, Effective: 160}) {
+		t.Errorf("priority = %+v, want 110 configured and 160 effective", st.Priority)
 	}
 }
 
 // With preempt off, a returning node of higher priority leaves the address with the current master.
-func TestNoPreempt(t *testing.T) {
+func TestMasterKeepsAddressWithPreemptOff(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	owners := l.WatchOwners(t, virtualAddr4)
@@ -359,7 +359,7 @@ func TestNoPreempt(t *testing.T) {
 	owners.Await(t, "n2")
 	start := time.Now()
 	n := startNode(t, l.Nodes[0], nodeOptions{}, high)
-	n.awaitStats(t, "seven adverts from the master", func(env Stats) bool { return env.Received > 6 })
+	n.awaitStats(t, "seven adverts from the master", func(st Stats) bool { return st.Received > 6 })
 	if m := owners.Moves(start); m > 0 {
 		t.Errorf("address moved %d times, want 0", m)
 	}

@@ -26,7 +26,7 @@ func (fc *filterCase) setByte(offset int, value byte) {
 }
 
 // Every mismatch leads to two masters, so the reason must be correct and show what to fix.
-func TestRejections(t *testing.T) {
+func TestAdvertFilterReportsRejectionReason(t *testing.T) {
 	const withPassword, noPassword, v3, unicast, ipv6 = "v2-pass", "v2-none", "v3", "v3-unicast", "v3-ipv6"
 	for _, c := range []struct {
 		packet string

@@ -61,111 +61,111 @@ func TestOwnAddressIsNotTouched(t *testing.T) {
 }
 
 // A second process on the same machine leaves the instance to the first.
-func TestOneProcessPerInstance(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast)
+func TestSecondProcessLeavesInstanceToFirst(t *testing.T) {
+	env := startEnv(t, fastMulticast, implHoldfast)
 	start := time.Now()
-	second := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, fastMulticast.vipConfig(s.LAN, 200))
+	second := spawnNode(t, env.Nodes[0], nodeOptions{SecondProcess: true}, fastMulticast.vipConfig(env.LAN, 200))
 	second.awaitStats(t, "Fault state in the second process", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "another holdfast process on this machine uses router_id")
 	})
-	other := fastMulticast.vipConfig(s.LAN, 200)
+	other := fastMulticast.vipConfig(env.LAN, 200)
 	other.RouterID++ // for example from an outdated configuration
-	third := spawnNode(t, s.Nodes[0], nodeOptions{SecondProcess: true}, other)
+	third := spawnNode(t, env.Nodes[0], nodeOptions{SecondProcess: true}, other)
 	third.awaitStats(t, "Fault state in a process with another router_id", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "another holdfast process on this machine uses the address 10.78.0.100")
 	})
 	third.Stop(t)
-	if m := s.owners.Moves(start); m > 0 {
+	if m := env.owners.Moves(start); m > 0 {
 		t.Errorf("address moved %d times, want 0", m)
 	}
-	s.procs[0].Kill()
+	env.procs[0].Kill()
 	second.awaitStats(t, "the second process to become master", func(st Stats) bool { return st.State == Master })
 }
 
 // If an operator removes the address from the master, or adds it to a backup, the routers undo
 // that.
 func TestManualAddressChangesAreReverted(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	capture := s.Client.Capture(t, "arp")
-	before := s.nodes[0].stats(t)
-	if err := s.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
+	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
+	capture := env.Client.Capture(t, "arp")
+	before := env.nodes[0].stats(t)
+	if err := env.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[0].awaitStats(t, "the node to step down and become master again", func(st Stats) bool {
+	env.nodes[0].awaitStats(t, "the node to step down and become master again", func(st Stats) bool {
 		return st.Transitions[Backup] > before.Transitions[Backup] && st.State == Master
 	})
-	s.awaitOwner(t, "n1")
+	env.awaitOwner(t, "n1")
 	capture.AwaitOutput(t, "10.78.0.100")
-	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
+	if err := env.Nodes[1].RunIP("addr add 10.78.0.100/32 dev eth0 valid_lft 600 preferred_lft 0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
-	s.awaitOwner(t, "n1")
+	env.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
+	env.awaitOwner(t, "n1")
 }
 
 // An address that was added without a lifetime may serve a purpose unknown to holdfast. It is
 // reported and left alone, and the node stays out of the election.
 func TestForeignAddressCausesFault(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/24 dev eth0"); err != nil {
+	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
+	if err := env.Nodes[1].RunIP("addr add 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "Fault state", func(st Stats) bool {
+	env.nodes[1].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "10.78.0.100 is already on eth0 as 10.78.0.100/24, and holdfast did not add it")
 	})
-	if err := s.Nodes[1].RunIP("addr del 10.78.0.100/24 dev eth0"); err != nil {
+	if err := env.Nodes[1].RunIP("addr del 10.78.0.100/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "Backup state", func(st Stats) bool { return st.State == Backup })
-	s.awaitOwner(t, "n1")
+	env.nodes[1].awaitStats(t, "Backup state", func(st Stats) bool { return st.State == Backup })
+	env.awaitOwner(t, "n1")
 }
 
 // A node that loses the address listed for it in peers stays out of the election. The others would
 // reject its adverts, so there would be two masters.
 func TestLosingListedPeerAddressCausesFault(t *testing.T) {
-	s := startEnv(t, fastUnicast, implHoldfast, implHoldfast)
-	nodeAddr := s.Nodes[0].Addr.String()
-	if err := s.Nodes[0].RunIP("addr add 10.79.0.1/24 dev eth0", "addr del "+nodeAddr+"/24 dev eth0"); err != nil {
+	env := startEnv(t, fastUnicast, implHoldfast, implHoldfast)
+	nodeAddr := env.Nodes[0].Addr.String()
+	if err := env.Nodes[0].RunIP("addr add 10.79.0.1/24 dev eth0", "addr del "+nodeAddr+"/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool {
+	env.nodes[0].awaitStats(t, "Fault state", func(st Stats) bool {
 		return st.State == Fault && strings.Contains(st.Why, "this node's address in peers, "+nodeAddr+", is no longer on eth0")
 	})
-	s.awaitOwner(t, "n2")
-	if err := s.Nodes[0].RunIP("addr add " + nodeAddr + "/24 dev eth0"); err != nil {
+	env.awaitOwner(t, "n2")
+	if err := env.Nodes[0].RunIP("addr add " + nodeAddr + "/24 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.awaitOwner(t, "n1")
+	env.awaitOwner(t, "n1")
 }
 
 // An interface that is deleted and recreated is used again, although it has a new index.
 func TestRecreatedInterfaceIsUsed(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	s.Nodes[0].RecreateInterface(t)
-	s.nodes[0].awaitStats(t, "the node to become master again", func(st Stats) bool { return st.State == Master && st.Transitions[Master] > 1 })
-	s.awaitOwner(t, "n1")
+	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
+	env.Nodes[0].RecreateInterface(t)
+	env.nodes[0].awaitStats(t, "the node to become master again", func(st Stats) bool { return st.State == Master && st.Transitions[Master] > 1 })
+	env.awaitOwner(t, "n1")
 }
 
 // After the kernel has dropped netlink events, the whole state of the interface is checked.
 func TestResyncAfterLostNetlinkEvents(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	s.procs[0].Freeze()
+	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
+	env.procs[0].Freeze()
 	var changes []string
 	for range 1500 {
 		changes = append(changes, "addr add 10.79.0.1/32 dev lo", "addr del 10.79.0.1/32 dev lo")
 	}
-	err := s.Nodes[0].RunIP(changes...)
-	s.procs[0].Thaw()
+	err := env.Nodes[0].RunIP(changes...)
+	env.procs[0].Thaw()
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].AwaitOutput(t, "receiving netlink events about interfaces and addresses again")
-	s.awaitOwner(t, "n1")
-	if err := s.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
+	env.procs[0].AwaitOutput(t, "receiving netlink events about interfaces and addresses again")
+	env.awaitOwner(t, "n1")
+	if err := env.Nodes[0].RunIP("addr del 10.78.0.100/32 dev eth0"); err != nil {
 		t.Fatal(err)
 	}
-	s.procs[0].AwaitOutput(t, "was removed from eth0, but not by holdfast")
-	s.awaitOwner(t, "n1")
+	env.procs[0].AwaitOutput(t, "was removed from eth0, but not by holdfast")
+	env.awaitOwner(t, "n1")
 }
 
 // If closeClients hangs, the address is still released, and closeClients is not called again.
@@ -188,13 +188,13 @@ func TestAddressIsReleasedWhenCloseClientsHangs(t *testing.T) {
 
 // A backup that has the address on any interface answers ARP requests for it, so clients may reach
 // it instead of the master. This is reported, and the address is left there.
-func TestAddressOnAnotherInterface(t *testing.T) {
-	s := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
-	if err := s.Nodes[1].RunIP("addr add 10.78.0.100/32 dev lo"); err != nil {
+func TestAddressOnAnotherInterfaceRaisesAlarm(t *testing.T) {
+	env := startEnv(t, fastMulticast, implHoldfast, implHoldfast)
+	if err := env.Nodes[1].RunIP("addr add 10.78.0.100/32 dev lo"); err != nil {
 		t.Fatal(err)
 	}
-	s.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
-	if state := s.nodes[1].stats(t).State; state != Backup {
+	env.nodes[1].awaitStats(t, "stray_address alarm", func(st Stats) bool { return st.Alarms[alarmStrayAddress] == 1 })
+	if state := env.nodes[1].stats(t).State; state != Backup {
 		t.Errorf("state = %s, want backup", state)
 	}
 }
@@ -202,13 +202,13 @@ func TestAddressOnAnotherInterface(t *testing.T) {
 // A machine with a manually configured virtual address sends no adverts, but answers the conflict
 // probe.
 func TestAddressConflictRaisesAlarm(t *testing.T) {
-	for _, w := range []variant{fastMulticast, fastMulticast6} {
-		t.Run(w.String(), func(t *testing.T) {
+	for _, vr := range []variant{fastMulticast, fastMulticast6} {
+		t.Run(vr.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 2)
-			n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 100))
+			n := startNode(t, l.Nodes[0], nodeOptions{}, vr.vipConfig(l, 100))
 			n.awaitStats(t, "Master state", func(s Stats) bool { return s.State == Master })
-			if err := l.Nodes[1].RunIP("addr add " + w.address().String() + "/24 dev eth0 nodad"); err != nil {
+			if err := l.Nodes[1].RunIP("addr add " + vr.address().String() + "/24 dev eth0 nodad"); err != nil {
 				t.Fatal(err)
 			}
 			n.awaitStats(t, "stray_address alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })

@@ -14,44 +14,44 @@ import (
 // The node with the higher priority becomes master, gives up the address when it stops, and takes
 // it back when it returns. This is tested for every protocol variant, between two holdfast nodes
 // and with keepalived on either side.
-func TestInterop(t *testing.T) {
+func TestHigherPriorityWinsInEveryVariantAndImplementation(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6, slowMulticast, slowUnicast} {
+	for _, vr := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6, slowMulticast, slowUnicast} {
 		for _, pair := range [][2]routerImpl{{implHoldfast, implHoldfast}, {implHoldfast, implKeepalived}, {implKeepalived, implHoldfast}} {
-			t.Run(fmt.Sprintf("%v/%s-over-%s", w, pair[0], pair[1]), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%v/%s-over-%s", vr, pair[0], pair[1]), func(t *testing.T) {
 				t.Parallel()
-				if w.interval >= time.Second && testing.Short() {
+				if vr.interval >= time.Second && testing.Short() {
 					t.Skip("takes 10 s")
 				}
-				testInteropPair(t, w, pair[0], pair[1])
+				testInteropPair(t, vr, pair[0], pair[1])
 			})
 		}
 	}
 }
 
-func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
+func testInteropPair(t *testing.T, vr variant, high, low routerImpl) {
 	l := lan.New(t, 2)
 	redistest.RequirePrograms(t, "keepalived", "tcpdump")
-	owners, probe := l.WatchOwners(t, w.address()), l.StartProbe(t, w.address())
+	owners, probe := l.WatchOwners(t, vr.address()), l.StartProbe(t, vr.address())
 	capture := l.Nodes[1].Capture(t, "ip proto 112 or ip6 proto 112")
-	serve := func(h *lan.Host, m routerImpl) {
-		if m == implKeepalived {
+	serve := func(h *lan.Host, impl routerImpl) {
+		if impl == implKeepalived {
 			h.Serve(t)
 		}
 	}
 	serve(l.Nodes[0], high)
 	serve(l.Nodes[1], low)
-	_, lowNode := low.start(t, l, l.Nodes[1], w, 100)
+	_, lowNode := low.start(t, l, l.Nodes[1], vr, 100)
 	owners.Await(t, "n2")
 	start := time.Now()
-	first, _ := high.start(t, l, l.Nodes[0], w, 150)
+	first, _ := high.start(t, l, l.Nodes[0], vr, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
 	preemptOutage := probe.LongestOutage(start)
 
 	var conn *lan.IdleConn
 	if high == implHoldfast {
-		conn = l.DialIdle(t, w.address())
+		conn = l.DialIdle(t, vr.address())
 	}
 	stopped := time.Now()
 	first.Stop(t)
@@ -61,7 +61,7 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.OverlapTime(start))
 	// After the master resigns, a backup waits only for Skew_Time. Even with the allowance, the
 	// limit is below Master_Down_Interval.
-	if skew := w.masterDownInterval(100) - 3*w.interval; outage > skew+max(w.interval, 250*time.Millisecond) {
+	if skew := vr.masterDownInterval(100) - 3*vr.interval; outage > skew+max(vr.interval, 250*time.Millisecond) {
 		t.Errorf("outage after stop = %v, want about the backup's skew of %v", outage, skew)
 	}
 	if preemptOutage > time.Second {
@@ -73,7 +73,7 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 		}
 	}
 
-	_, highNode := high.start(t, l, l.Nodes[0], w, 150)
+	_, highNode := high.start(t, l, l.Nodes[0], vr, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
 	if overlap := owners.OverlapTime(start); overlap > 200*time.Millisecond {
@@ -95,29 +95,29 @@ func testInteropPair(t *testing.T, w variant, high, low routerImpl) {
 
 // When keepalived reloads with a different priority, the node whose priority is now higher becomes
 // master, and the clients follow.
-func TestKeepalivedPriorityReload(t *testing.T) {
+func TestAddressFollowsKeepalivedPriorityReload(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastMulticast, fastMulticast6, slowUnicast} {
-		t.Run(w.String(), func(t *testing.T) {
-			if w.interval >= time.Second {
+	for _, vr := range []variant{fastMulticast, fastMulticast6, slowUnicast} {
+		t.Run(vr.String(), func(t *testing.T) {
+			if vr.interval >= time.Second {
 				skipIfShort(t)
 			}
-			s := startEnv(t, w, implHoldfast, implKeepalived)
+			env := startEnv(t, vr, implHoldfast, implKeepalived)
 			for _, step := range []struct {
 				priority int
 				owner    string
 			}{{250, "n2"}, {50, "n1"}, {250, "n2"}} {
 				reloaded := time.Now()
-				s.Nodes[1].ReloadKeepalived(t, s.procs[1], w.keepalivedConfig(s.LAN, s.Nodes[1], step.priority))
-				s.awaitOwner(t, step.owner)
-				s.checkNewConns(t, step.owner)
+				env.Nodes[1].ReloadKeepalived(t, env.procs[1], vr.keepalivedConfig(env.LAN, env.Nodes[1], step.priority))
+				env.awaitOwner(t, step.owner)
+				env.checkNewConns(t, step.owner)
 				wait(time.Second) // an outage may still begin
-				s.checkOverlap(t, reloaded, 200*time.Millisecond)
-				if o := s.probe.LongestOutage(reloaded); o > time.Second {
-					t.Errorf("outage = %v, want at most 1s", o)
+				env.checkOverlap(t, reloaded, 200*time.Millisecond)
+				if outage := env.probe.LongestOutage(reloaded); outage > time.Second {
+					t.Errorf("outage = %v, want at most 1s", outage)
 				}
 			}
-			if st := s.nodes[0].stats(t); sum(st.Rejected) > 0 || sum(st.Failures) > 0 {
+			if st := env.nodes[0].stats(t); sum(st.Rejected) > 0 || sum(st.Failures) > 0 {
 				t.Errorf("stats = %+v, want no rejections or failures", st)
 			}
 		})

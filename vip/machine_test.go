@@ -12,7 +12,7 @@ import (
 )
 
 // The timers of RFC 3768 6.1 and RFC 9568 6.1.
-func TestTimers(t *testing.T) {
+func TestSkewAndMasterDownIntervalMatchRFC(t *testing.T) {
 	for _, c := range []struct {
 		version, priority        int
 		interval                 time.Duration
@@ -232,7 +232,7 @@ func TestLateAdvertFromPreviousMasterIsIgnored(t *testing.T) {
 
 // A master that yielded with Modest does not preempt a live master, but does take over from a
 // silent one.
-func TestPreemptionAfterYield(t *testing.T) {
+func TestModestYieldDisablesPreemption(t *testing.T) {
 	s := newScenario(t)
 	s.vip.Priority = 200
 	for _, opts := range []YieldOptions{{Modest: true}, {Modest: true, Ending: true}, {}} {

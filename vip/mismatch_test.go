@@ -64,16 +64,16 @@ func TestConfigMismatchIsReported(t *testing.T) {
 // Any host on the link can send invalid adverts. They are counted, and the routers' own adverts
 // still get through.
 func TestAdvertFloodDoesNotMoveAddress(t *testing.T) {
-	s := startEnv(t, mediumMulticast, implHoldfast, implHoldfast)
+	env := startEnv(t, mediumMulticast, implHoldfast, implHoldfast)
 	start := time.Now()
 	const packets = 20000
-	if err := s.Client.InNamespace(func() error { return sendFlood(packets) }); err != nil {
+	if err := env.Client.InNamespace(func() error { return sendFlood(packets) }); err != nil {
 		t.Fatal(err)
 	}
-	for _, n := range s.nodes {
+	for _, n := range env.nodes {
 		n.awaitStats(t, "rejected adverts", func(st Stats) bool { return st.Rejected[string(badChecksum)] > 0 })
 	}
-	if m := s.owners.Moves(start); m > 0 {
+	if m := env.owners.Moves(start); m > 0 {
 		t.Errorf("address moved %d times, want 0", m)
 	}
 }
@@ -103,7 +103,7 @@ func sendFlood(packets int) error {
 }
 
 // Two instances run on two nodes. Each node is master of one and backup of the other.
-func TestTwoInstances(t *testing.T) {
+func TestTwoInstancesElectMastersIndependently(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 2)
 	second := netip.MustParseAddr("10.78.0.101")
@@ -126,7 +126,7 @@ func TestTwoInstances(t *testing.T) {
 
 // A missing capability is reported at startup, along with how to grant it. Only two capabilities
 // are needed.
-func TestCapabilities(t *testing.T) {
+func TestMissingCapabilitiesAreReported(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		caps        []uintptr
@@ -159,7 +159,7 @@ func TestCapabilities(t *testing.T) {
 }
 
 // An interface that does not exist yet may appear later: a bond, a VLAN, a renamed network card.
-func TestMissingInterfaceAppearsLater(t *testing.T) {
+func TestMissingInterfaceIsUsedOnceItAppears(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	v := fastMulticast.vipConfig(l, 100)
@@ -173,7 +173,7 @@ func TestMissingInterfaceAppearsLater(t *testing.T) {
 }
 
 // The notify commands receive each state and the reason for it.
-func TestNotifyCommands(t *testing.T) {
+func TestNotifyCommandsReceiveStateAndReason(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	v := fastMulticast.vipConfig(l, 100)

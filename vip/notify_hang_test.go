@@ -19,9 +19,9 @@ func TestHungNotifyCommandDelaysNothing(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	l := lan.New(t, 2)
-	w, dir := mediumMulticast, t.TempDir()
+	vr, dir := mediumMulticast, t.TempDir()
 	owners := l.WatchOwners(t, virtualAddr4)
-	high, low := w.vipConfig(l, 200), w.vipConfig(l, 100)
+	high, low := vr.vipConfig(l, 200), vr.vipConfig(l, 100)
 	high.NotifyMaster = config.Command{"sh", "-c", "touch " + filepath.Join(dir, "begun") + "; sleep 60 & wait"}
 	high.NotifyStop = config.Command{"sh", "-c", "echo notified: $HOLDFAST_VIP_STATE; sleep 60 & wait"}
 	n := startNode(t, l.Nodes[0], nodeOptions{}, high)
@@ -31,7 +31,7 @@ func TestHungNotifyCommandDelaysNothing(t *testing.T) {
 	stopped := time.Now()
 	n.Signal(syscall.SIGTERM)
 	owners.Await(t, "n2")
-	if gap, skew := owners.UnownedTime(stopped), w.masterDownInterval(100)-3*w.interval; gap > skew+w.interval {
+	if gap, skew := owners.UnownedTime(stopped), vr.masterDownInterval(100)-3*vr.interval; gap > skew+vr.interval {
 		t.Errorf("address had no owner for %v, want about the backup's skew of %v", gap, skew)
 	}
 	n.AwaitOutput(t, `"state":"MASTER","said":""`)

@@ -55,14 +55,14 @@ func parseIPPacket(t testing.TB, b []byte) datagram {
 }
 
 func parseAddrs(words ...string) (all []netip.Addr) {
-	for _, w := range words {
-		all = append(all, netip.MustParseAddr(w))
+	for _, vr := range words {
+		all = append(all, netip.MustParseAddr(vr))
 	}
 	return all
 }
 
 // Packets from keepalived are decoded, and encoding the result gives the same bytes.
-func TestKeepalivedPackets(t *testing.T) {
+func TestKeepalivedPacketsRoundTrip(t *testing.T) {
 	oneAddr, twoAddrs := parseAddrs("10.77.0.100"), parseAddrs("10.77.0.100", "10.77.0.101")
 	want := map[string]advert{
 		"v2-none":         {2, 51, 100, time.Second, oneAddr, "", checksumMessageOnly},
@@ -118,7 +118,7 @@ func TestDecodeDetectsBitFlips(t *testing.T) {
 
 // RFC 9568 5.2.8: over IPv4, the checksum covers only the message. This form is always accepted,
 // and sent if configured.
-func TestPlainChecksum(t *testing.T) {
+func TestPlainChecksumCoversOnlyMessage(t *testing.T) {
 	d := capturedPackets(t)["v3"]
 	a, _ := decode(d)
 	d.data = a.encode(config.ChecksumPlain, d.from, d.to)
@@ -140,7 +140,7 @@ func TestPlainChecksum(t *testing.T) {
 }
 
 // Reserved bits are sent as zeros and ignored when received (RFC 9568 5.2.6).
-func TestReservedBits(t *testing.T) {
+func TestDecodeIgnoresReservedBits(t *testing.T) {
 	d := capturedPackets(t)["v3"]
 	d.data[4] |= 0xf0
 	binary.BigEndian.PutUint16(d.data[6:], 0)
@@ -151,7 +151,7 @@ func TestReservedBits(t *testing.T) {
 }
 
 // The longest interval and the maximum number of addresses fit in a message.
-func TestRoundTripAtFieldLimits(t *testing.T) {
+func TestAdvertRoundTripsAtFieldLimits(t *testing.T) {
 	from, to := netip.MustParseAddr("fe80::1"), multicastGroup6
 	var many []netip.Addr
 	for addr := netip.MustParseAddr("2001:db8::1"); len(many) < 255; addr = addr.Next() {

@@ -27,7 +27,7 @@ func TestPasswordFileIsReloaded(t *testing.T) {
 		write(i, string(v.Password))
 		nodes = append(nodes, startNode(t, h, nodeOptions{}, v))
 	}
-	owner, backup := nodes[0], nodes[1]
+	master, backup := nodes[0], nodes[1]
 	accepted := func(s Stats) uint64 { return s.Received - sum(s.Rejected) }
 	backup.awaitStats(t, "an accepted advert", func(s Stats) bool { return accepted(s) > 0 })
 
@@ -37,7 +37,7 @@ func TestPasswordFileIsReloaded(t *testing.T) {
 	backup.awaitStats(t, "the backup to accept the new password", func(s Stats) bool { return accepted(s) > accepted(before) })
 
 	write(0, "more than 8 bytes")
-	owner.AwaitOutput(t, "longer than 8 bytes")
+	master.AwaitOutput(t, "longer than 8 bytes")
 	before = backup.stats(t)
 	after := backup.awaitStats(t, "more adverts", func(s Stats) bool { return s.Received > before.Received+1 })
 	if sum(after.Rejected) != sum(before.Rejected) {

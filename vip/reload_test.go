@@ -16,11 +16,11 @@ func TestReloadKeepsMasterState(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	l := lan.New(t, 2)
-	w := mediumMulticast
+	vr := mediumMulticast
 	owners := l.WatchOwners(t, virtualAddr4)
-	n := startNode(t, l.Nodes[0], nodeOptions{}, w.vipConfig(l, 200))
+	n := startNode(t, l.Nodes[0], nodeOptions{}, vr.vipConfig(l, 200))
 	owners.Await(t, "n1")
-	other := startNode(t, l.Nodes[1], nodeOptions{}, w.vipConfig(l, 100))
+	other := startNode(t, l.Nodes[1], nodeOptions{}, vr.vipConfig(l, 100))
 	other.awaitStats(t, "adverts from the master", func(st Stats) bool { return st.Received > 2 })
 	for _, command := range []string{"pause", "reload", "reload", "pause"} {
 		n.sendCommand(t, command)

@@ -337,7 +337,7 @@ func TestSimulatedFaultsConverge(t *testing.T) {
 
 // With an interval of a second or more, a dead or frozen master loses the addresses before another
 // node takes them, provided that its adverts were received until then.
-func TestSimulatedMasterStall(t *testing.T) {
+func TestSimulatedFrozenMasterIsReplaced(t *testing.T) {
 	for seed := range uint64(300) {
 		sim := newSimulation(t, seed)
 		interval := sim.nodes[0].m.advertInterval()

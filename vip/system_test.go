@@ -40,14 +40,14 @@ func newTestLink(t *testing.T, h *lan.Host, addresses ...netip.Addr) *link {
 }
 
 // An address whose lease is not refreshed is removed by the kernel.
-func TestLeaseExpires(t *testing.T) {
+func TestLeaseExpiresWithoutRefresh(t *testing.T) {
 	t.Parallel()
 	for _, addr := range []netip.Addr{virtualAddr4, virtualAddr6} {
 		t.Run(addr.String(), func(t *testing.T) {
 			t.Parallel()
-			net := lan.New(t, 1)
-			owners := net.WatchOwners(t, addr)
-			l := newLease(newTestLink(t, net.Nodes[0], addr), 100*time.Millisecond)
+			network := lan.New(t, 1)
+			owners := network.WatchOwners(t, addr)
+			l := newLease(newTestLink(t, network.Nodes[0], addr), 100*time.Millisecond)
 			if err := l.refresh(); err == nil {
 				t.Error("refresh before acquire succeeded, want an error")
 			}
@@ -80,7 +80,7 @@ func TestLeaseExpires(t *testing.T) {
 
 // If a master dies right after an advert, its lease expires before a backup takes over, as far as
 // whole seconds allow.
-func TestLeaseLifetime(t *testing.T) {
+func TestLeaseLifetimeEndsBeforeTakeover(t *testing.T) {
 	for interval, want := range map[time.Duration]time.Duration{
 		100 * time.Millisecond:  time.Second,
 		time.Second:             2 * time.Second,
@@ -155,7 +155,7 @@ func TestLinkReportsOnlyExternalChanges(t *testing.T) {
 	}
 }
 
-func TestChooseSource(t *testing.T) {
+func TestChooseSourceFollowsConfigAndFamily(t *testing.T) {
 	a := netip.MustParseAddr
 	nodeAddrs4 := []netip.Addr{a("10.78.0.11"), a("10.78.0.12")}
 	nodeAddrs6 := []netip.Addr{a("fd00:78::11"), a("fe80::11")}
@@ -188,7 +188,7 @@ func TestChooseSource(t *testing.T) {
 }
 
 // Gratuitous ARP matches what arping(8) sends with -U and -A.
-func TestGratuitousARPEncoding(t *testing.T) {
+func TestGratuitousARPMatchesArping(t *testing.T) {
 	mac := net.HardwareAddr{2, 0, 0, 0, 0, 1}
 	for op, want := range map[uint16]string{
 		arpRequest: "0001080006040001" + "020000000001" + "0a4e0064" + "000000000000" + "0a4e0064",
@@ -201,7 +201,7 @@ func TestGratuitousARPEncoding(t *testing.T) {
 }
 
 // tcpdump decodes the announcements as expected.
-func TestAnnouncements(t *testing.T) {
+func TestAnnouncementsAreDecodedByTcpdump(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	capture := l.Client.Capture(t, "arp or icmp6")
@@ -219,7 +219,7 @@ func TestAnnouncements(t *testing.T) {
 }
 
 // Announcing works on a new interface that reuses an earlier name with a different index.
-func TestAnnouncementsOnRecreatedInterface(t *testing.T) {
+func TestAnnounceWorksOnRecreatedInterface(t *testing.T) {
 	t.Parallel()
 	l := lan.New(t, 1)
 	host, addresses := l.Nodes[0], fastMulticast6.vipConfig(l, 100).Addresses
@@ -244,11 +244,11 @@ func TestAnnouncementsOnRecreatedInterface(t *testing.T) {
 // remove the addresses.
 func TestSendNeverBlocks(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastUnicast, fastUnicast6} {
-		t.Run(w.String(), func(t *testing.T) {
+	for _, vr := range []variant{fastUnicast, fastUnicast6} {
+		t.Run(vr.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 1)
-			v := w.vipConfig(l, 100)
+			v := vr.vipConfig(l, 100)
 			v.Peers = append(v.Peers, v.Addresses...) // no host has them
 			link := newTestLink(t, l.Nodes[0], v.Addresses...)
 			nodeAddrs, err := link.nodeAddrs(familyOf(v.Addresses[0]))
@@ -267,7 +267,7 @@ func TestSendNeverBlocks(t *testing.T) {
 			if err := s.conn.(*net.IPConn).SetWriteBuffer(1); err != nil { // the kernel raises this to its minimum
 				t.Fatal(err)
 			}
-			a := advert{version: 3, routerID: 51, priority: 100, interval: w.interval, addresses: v.Addresses}
+			a := advert{version: 3, routerID: 51, priority: 100, interval: vr.interval, addresses: v.Addresses}
 			for range 100 {
 				if err = s.send(a); err != nil {
 					break
@@ -283,13 +283,13 @@ func TestSendNeverBlocks(t *testing.T) {
 // The kernel passes adverts with this instance's router_id, and drops those of other instances.
 func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 	t.Parallel()
-	for _, w := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6} {
-		t.Run(w.String(), func(t *testing.T) {
+	for _, vr := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6} {
+		t.Run(vr.String(), func(t *testing.T) {
 			t.Parallel()
 			l := lan.New(t, 2)
 			var sockets []*socket
 			for _, h := range l.Nodes {
-				v := w.vipConfig(l, 100)
+				v := vr.vipConfig(l, 100)
 				link := newTestLink(t, h, v.Addresses...)
 				nodeAddrs, err := link.nodeAddrs(familyOf(v.Addresses[0]))
 				if err == nil {
@@ -305,7 +305,7 @@ func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 				defer sockets[len(sockets)-1].close()
 			}
 			for _, id := range []int{52, 51} {
-				if err := sockets[0].send(advert{version: w.version, routerID: id, priority: 100, interval: w.interval, addresses: w.addresses()}); err != nil {
+				if err := sockets[0].send(advert{version: vr.version, routerID: id, priority: 100, interval: vr.interval, addresses: vr.addresses()}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -322,7 +322,7 @@ func TestSocketFiltersOtherRouterIDs(t *testing.T) {
 }
 
 // A fault and the loss of the addresses to a stall are warnings. Other state changes are not.
-func TestStateChangeLogLevel(t *testing.T) {
+func TestOnlyFaultAndStallLogWarnings(t *testing.T) {
 	s := newScenario(t)
 	log := &bytes.Buffer{}
 	m := newMachine(s.vip, letterAddr("B"), s.now)
