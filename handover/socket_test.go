@@ -31,7 +31,8 @@ type testConn struct {
 	serverFD int
 }
 
-// newTestConn adds the address to the first node and connects the client to it.
+// newTestConn adds the address to the first node and connects the client to it. Each sysctl has the
+// form "name=digit" and is set under net.ipv4 on all hosts.
 func newTestConn(t *testing.T, addr string, sysctls ...string) *testConn {
 	tc := &testConn{T: t, net: lan.New(t, 2), addr: netip.MustParseAddr(addr)}
 	for _, h := range append(tc.net.Nodes, tc.net.Client) {

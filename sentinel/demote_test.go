@@ -27,7 +27,7 @@ func TestOldMasterIsDemotedAfterPlannedFailover(t *testing.T) {
 	awaitDemotion(ctx, t, old)
 	eventually(t, "the demotion is counted", func() bool { return f.group.Stats().Masters[0].Demotions > 0 })
 	if m := f.group.Stats().Masters[0]; m.Demotions != 1 || m.Undemoted != 0 || m.View.Seq != after.Seq || m.Moves != 1 {
-		t.Errorf("%d demotions, %d failed, %d moves, %+v", m.Demotions, m.Undemoted, m.Moves, m.View)
+		t.Errorf("%d demotions, %d failed, %d moves, View %+v; want 1, 0, 1 and an unchanged View", m.Demotions, m.Undemoted, m.Moves, m.View)
 	}
 	if m := f.group.Stats().Masters[0]; m.Events["+convert-to-slave"] != 0 {
 		t.Errorf("Sentinel demoted the old master before holdfast did: %v", m.Events)
@@ -54,7 +54,7 @@ func TestDemotionCausesNoSecondFailover(t *testing.T) {
 	})
 	m := f.group.Stats().Masters[0]
 	if m.Demotions != 1 || m.Moves != 1 || m.Events["+sdown"] != 0 || m.Events["+convert-to-slave"] != 0 {
-		t.Errorf("%d demotions, %d moves, %v", m.Demotions, m.Moves, m.Events)
+		t.Errorf("%d demotions, %d moves, events %v; want 1, 1 and no +sdown or +convert-to-slave", m.Demotions, m.Moves, m.Events)
 	}
 }
 
@@ -179,7 +179,7 @@ func TestDemoteSkipsReplicaAndReportsErrors(t *testing.T) {
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
 			out := p.demote(t.Context(), demotion{oldMaster: n.Addr(), newMaster: replica.Addr(), announcedMaster: "10.0.0.9:6379", runID: "r1"})
 			if out.demoted != c.wantDemoted || (out.err != nil) != c.wantErr {
-				t.Errorf("%+v", out)
+				t.Errorf("demote = %+v, want demoted %v, error %v", out, c.wantDemoted, c.wantErr)
 			}
 			if st := n.State(); st.Master == "10.0.0.9:6379" {
 				t.Errorf("the node was reconfigured: %+v", st)

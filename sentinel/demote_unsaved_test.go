@@ -44,7 +44,7 @@ func TestDemotionWarnsIfConfigRewriteFails(t *testing.T) {
 			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
 			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).runID})
 			if after := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || after.status != statusReplica {
-				t.Fatalf("%+v; %s", out, after.reason)
+				t.Fatalf("demote = %+v, then probe = %s; want a demoted replica", out, after.reason)
 			}
 			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), reason) {
 				t.Fatalf("log = %q, want a warning that the demotion is not saved", &log)

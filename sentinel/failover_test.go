@@ -246,7 +246,7 @@ func TestCrashedMasterIsNotServedUntilReelected(t *testing.T) {
 	f.tracker.Doubt(before, "connection reset")
 	doubt := f.await("in doubt", func(v *View) bool { return v.Seq > before.Seq })
 	if doubt.State != Doubt {
-		t.Errorf("%+v", doubt)
+		t.Errorf("View = %+v, want Doubt", doubt)
 	}
 	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Restart(ctx, redistest.WipeData); err != nil {
@@ -316,7 +316,7 @@ func TestFrozenMasterIsNotServedAfterFailover(t *testing.T) {
 	}
 	first := f.await("not serving", func(v *View) bool { return v.Seq > before.Seq })
 	if first.Serving() {
-		t.Errorf("%+v", first)
+		t.Errorf("View = %+v, want not serving", first)
 	}
 	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
 	if err := old.Thaw(); err != nil {
@@ -342,14 +342,14 @@ func TestSentinelsKilled(t *testing.T) {
 		return m.LastProof.After(verifiedAt) && m.Keys == 1
 	})
 	if v := f.tracker.View(); v != before {
-		t.Errorf("%+v", v)
+		t.Errorf("unexpected View %+v", v)
 	}
 	if err := master.Restart(ctx, redistest.WipeData); err != nil {
 		t.Fatal(err)
 	}
 	again := f.await("serving the new process", func(v *View) bool { return v.Serving() && v.RunID != before.RunID })
 	if again.Master != master.Addr {
-		t.Errorf("%+v", again)
+		t.Errorf("View = %+v, want the same master", again)
 	}
 	if m := f.group.Stats().Masters[0]; m.Reboots != 1 || m.Losses != 1 || m.Moves != 0 {
 		t.Errorf("Reboots = %d, Losses = %d, Moves = %d, want 1, 1, 0", m.Reboots, m.Losses, m.Moves)
@@ -381,7 +381,6 @@ func TestOldMasterIsServedAgainIfLeaderDiesAfterPromotion(t *testing.T) {
 	}
 }
 
-// TestGroupHandlesMissingWrongAndChangedPasswords covers missing, wrong and changed passwords for Sentinels and nodes.
 func TestGroupHandlesMissingWrongAndChangedPasswords(t *testing.T) {
 	skipIfShort(t)
 	c := redistest.New(t, redistest.Options{Sentinels: 1, Password: "secret", SentinelPassword: "quiet"})
@@ -392,7 +391,7 @@ func TestGroupHandlesMissingWrongAndChangedPasswords(t *testing.T) {
 			return strings.Contains(f.sentinelStats(c.Sentinels[0].Addr).Error, "the Sentinel requires a login")
 		})
 		if v := f.tracker.View(); v.State != Unknown {
-			t.Errorf("%+v", v)
+			t.Errorf("unexpected View %+v", v)
 		}
 	})
 	t.Run("wrong password for the Sentinels", func(t *testing.T) {
@@ -415,13 +414,13 @@ func TestGroupHandlesMissingWrongAndChangedPasswords(t *testing.T) {
 	t.Run("no password for the nodes", func(t *testing.T) {
 		f := startGroup(t, conf, fo, config.Login{}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "requires a login") {
-			t.Errorf("%+v", v)
+			t.Errorf("unexpected View %+v", v)
 		}
 	})
 	t.Run("wrong password for the nodes", func(t *testing.T) {
 		f := startGroup(t, conf, fo, config.Login{Password: "loud"}, nil)
 		if v := f.awaitServing(c.Nodes[0].Addr); v.Proven || !strings.Contains(v.Reason, "refuses holdfast's own login") {
-			t.Errorf("%+v", v)
+			t.Errorf("unexpected View %+v", v)
 		}
 	})
 	t.Run("node password reloaded from its file", func(t *testing.T) {
@@ -454,7 +453,7 @@ func TestMinorityPartition(t *testing.T) {
 	}
 	fence := f.await("fenced", func(v *View) bool { return v.Seq > before.Seq })
 	if fence.State != Fenced || fence.Master != old.Addr {
-		t.Errorf("%+v", fence)
+		t.Errorf("View = %+v, want the old master fenced", fence)
 	}
 	if !strings.Contains(fence.Reason, "in time") {
 		t.Errorf("reason = %s; want a fence as soon as the Sentinels' replies are overdue", fence.Reason)

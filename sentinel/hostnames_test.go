@@ -156,11 +156,11 @@ func (cluster *mockCluster) announceAs(addr, host string, change func(*redistest
 }
 
 func TestMovedSentinelIsFoundByItsName(t *testing.T) {
-	for _, setup := range []string{"configured", "alone", "discovered", "mapped", "new id", "unresolved at first"} {
+	for _, setup := range []string{"configured", "only Sentinel", "discovered", "mapped", "new id", "unresolved at first"} {
 		for _, oldAddrBehaviour := range []string{"refuses", "is silent"} {
 			t.Run(setup+", the old address "+oldAddrBehaviour, func(t *testing.T) {
 				count := 3
-				if setup == "alone" {
+				if setup == "only Sentinel" {
 					count = 1
 				}
 				cluster, n := newMockCluster(t, count), newMockNetwork()
@@ -169,7 +169,7 @@ func TestMovedSentinelIsFoundByItsName(t *testing.T) {
 				cluster.announceAs(moving.Addr(), "pod.test", nil)
 				conf, fo := fastConfig(cluster, count-1)
 				switch setup {
-				case "alone":
+				case "only Sentinel":
 					conf.Timeout = config.Duration(2 * time.Second)
 					fallthrough
 				case "configured":
@@ -337,8 +337,8 @@ func TestNodeCertificateMustMatchNameOrAddress(t *testing.T) {
 	}{
 		{name: "the announced name", announced: "localhost"},
 		{name: "the address of the announced name", announced: "db.test", ip: true},
-		{name: "the name before the map", announced: "localhost", mapped: "127.0.0.1"},
-		{name: "the name after the map", announced: "127.0.0.9", mapped: "localhost"},
+		{name: "the name before address_map", announced: "localhost", mapped: "127.0.0.1"},
+		{name: "the name after address_map", announced: "127.0.0.9", mapped: "localhost"},
 		{name: "server_name", announced: "db.test", serverName: "localhost"},
 		{name: "only server_name", announced: "localhost", serverName: "db.test", ip: true, wantErr: "not db.test"},
 		{name: "another name", announced: "db.test", wantErr: "not db.test"},

@@ -26,7 +26,7 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	s.play("0 watch s1\n0 A replies master replicas 1\n0 s1 reports A epoch 1 replicas B\n" +
 		"5000 s1 event +try-failover\n5040 s1 event +elected-leader\n5040 s1 reports A epoch 1 failover-state select_slave replicas B\n5100 wait\n")
 	if s.m.view.State != Fenced {
-		t.Fatalf("%+v", s.m.view)
+		t.Fatalf("View = %+v, want Fenced", s.m.view)
 	}
 	poll := s.m.sentinels["s1"].report
 	poll.startedAt = s.now.Add(time.Millisecond)
@@ -34,7 +34,7 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	poll.receivedAt = s.now.Add(3 * time.Millisecond)
 	s.m.handleReport(poll.receivedAt, poll)
 	if !s.m.view.Serving() {
-		t.Errorf("%+v", s.m.view)
+		t.Errorf("View = %+v, want Serving", s.m.view)
 	}
 }
 

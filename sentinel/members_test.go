@@ -25,7 +25,7 @@ func TestWatcherSticksToOneSentinelBehindLoadBalancer(t *testing.T) {
 	f.awaitSubscribed(3)
 	for _, watched := range f.group.Stats().Sentinels {
 		if watched.Configured && watched.ID == "" {
-			t.Errorf("%+v", watched)
+			t.Errorf("configured Sentinel has no ID: %+v", watched)
 		}
 	}
 	rounds := 9

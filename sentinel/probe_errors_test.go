@@ -13,7 +13,7 @@ import (
 	"holdfast/internal/pki"
 )
 
-// clientTLS returns a client TLS configuration that trusts a.
+// clientTLS returns a client TLS configuration that trusts ca.
 func clientTLS(t *testing.T, ca *pki.Authority) config.ClientTLS {
 	t.Helper()
 	conf, err := ca.ClientTLS()
@@ -23,7 +23,7 @@ func clientTLS(t *testing.T, ca *pki.Authority) config.ClientTLS {
 	return conf
 }
 
-// serveTCP starts a server that calls do for each connection and then closes it.
+// serveTCP starts a server that calls handle for each connection and then closes it.
 func serveTCP(t *testing.T, handle func(*net.TCPConn)) (addr string) {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
@@ -46,9 +46,8 @@ func serveTCP(t *testing.T, handle func(*net.TCPConn)) (addr string) {
 	return ln.Addr().String()
 }
 
-// TestProbeExplainsTLSFailures checks the probe result when the TLS handshake fails or only one side uses
-// TLS. A node that accepts connections counts as alive, so a master with too many clients does not
-// cause a hold.
+// The TLS handshake fails, or only one side uses TLS. A node that accepts a connection and then
+// fails the handshake counts as alive, so a master with too many clients does not cause a hold.
 func TestProbeExplainsTLSFailures(t *testing.T) {
 	ca, err := pki.New(t.TempDir(), "ca")
 	for name, expires := range map[string]time.Time{"server": time.Now().Add(time.Hour), "old": time.Now().Add(-time.Minute)} {

@@ -18,7 +18,6 @@ func testServers() node.Servers {
 	return node.Servers{Key: "redis.tls", Dial: (&net.Dialer{}).DialContext}
 }
 
-// TestProbeClassifiesNodeConditions checks the probe result for each condition of a node.
 func TestProbeClassifiesNodeConditions(t *testing.T) {
 	login := config.Login{Username: "holdfast", Password: "secret"}
 	info := func(text string) redistest.Handler {
@@ -111,11 +110,11 @@ func TestProbeDistinguishesLocalDialErrors(t *testing.T) {
 		},
 	}}
 	if got := p.probe(t.Context(), "10.0.0.1:6379"); got.status != statusRoleUnknown {
-		t.Errorf("%s: %s", got.status, got.reason)
+		t.Errorf("unexpected probe status %s: %s", got.status, got.reason)
 	}
 	p.nodes.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.EHOSTUNREACH }
 	if got := p.probe(t.Context(), "10.0.0.1:6379"); got.status != statusTimeout {
-		t.Errorf("%s: %s", got.status, got.reason)
+		t.Errorf("unexpected probe status %s: %s", got.status, got.reason)
 	}
 }
 

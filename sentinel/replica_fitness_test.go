@@ -7,8 +7,7 @@ import (
 	"holdfast/config"
 )
 
-// TestReplicaFitnessIsDerivedFromInfo uses the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in
-// each state.
+// The cases use the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
 func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }

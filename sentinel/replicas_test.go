@@ -51,7 +51,7 @@ func TestViewListsReplicasWithLinkStateAndLag(t *testing.T) {
 	}
 	after := f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != master.Addr })
 	if after.Failover != 1 || v.Failover != 0 {
-		t.Errorf("failover %d after %d", after.Failover, v.Failover)
+		t.Errorf("Failover = %d after and %d before, want 1 and 0", after.Failover, v.Failover)
 	}
 	eventually(t, "the old master is listed as a replica", func() bool {
 		return slices.ContainsFunc(after.Replicas(), func(r Replica) bool { return r.Address == master.Addr })

@@ -27,22 +27,22 @@ func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 		restart          restartInfo
 		refused          bool
 	}{
-		"clean":                         {10, 10, snapshot(150), replica(false, old, 150, 10), false},
-		"clean, replica continues":      {10, 10, snapshot(150), replica(true, snapshot(150), 170, 10), false},
-		"clean, replica behind":         {10, 10, snapshot(150), replica(true, old, 120, 10), false},
-		"clean, replica restarted":      {10, 10, snapshot(150), restartedReplica, false},
-		"clean, replica unreachable":    {10, 10, snapshot(150), replica(false, replHistory{}, 0, -1), false},
-		"clean, keys deleted":           {10, 0, snapshot(150), restartInfo{}, false},
-		"append-only":                   {10, 10, appendOnly, replica(true, copied, 0, 10), false},
-		"append-only, keys deleted":     {10, 0, appendOnly, replica(true, old, 150, 0), false},
-		"always empty":                  {0, 0, emptyStart, replica(true, old, 150, 0), false},
-		"older than the probe":          {10, 10, snapshot(99), restartInfo{}, true},
-		"older than the replica":        {10, 10, snapshot(150), replica(false, old, 151, 10), true},
-		"replica has copied it":         {10, 10, snapshot(150), replica(true, copied, 150, 10), true},
-		"unreachable replica is denied": {10, 10, snapshot(150), replica(true, replHistory{}, 0, -1), true},
-		"snapshot without an id":        {10, 10, emptyStart, restartInfo{}, true},
-		"empty, written since":          {0, 0, emptyStart, replica(false, old, 150, 1), true},
-		"empty, replica has copied it":  {0, 0, emptyStart, replica(true, copied, 0, 0), true},
+		"clean":                             {10, 10, snapshot(150), replica(false, old, 150, 10), false},
+		"clean, replica continues":          {10, 10, snapshot(150), replica(true, snapshot(150), 170, 10), false},
+		"clean, replica behind":             {10, 10, snapshot(150), replica(true, old, 120, 10), false},
+		"clean, replica restarted":          {10, 10, snapshot(150), restartedReplica, false},
+		"clean, replica unreachable":        {10, 10, snapshot(150), replica(false, replHistory{}, 0, -1), false},
+		"clean, keys deleted":               {10, 0, snapshot(150), restartInfo{}, false},
+		"append-only":                       {10, 10, appendOnly, replica(true, copied, 0, 10), false},
+		"append-only, keys deleted":         {10, 0, appendOnly, replica(true, old, 150, 0), false},
+		"always empty":                      {0, 0, emptyStart, replica(true, old, 150, 0), false},
+		"older than the probe":              {10, 10, snapshot(99), restartInfo{}, true},
+		"older than the replica":            {10, 10, snapshot(150), replica(false, old, 151, 10), true},
+		"replica has copied the stale data": {10, 10, snapshot(150), replica(true, copied, 150, 10), true},
+		"unreachable replica is denied":     {10, 10, snapshot(150), replica(true, replHistory{}, 0, -1), true},
+		"snapshot without an id":            {10, 10, emptyStart, restartInfo{}, true},
+		"empty, written since":              {0, 0, emptyStart, replica(false, old, 150, 1), true},
+		"empty, replica emptied too":        {0, 0, emptyStart, replica(true, copied, 0, 0), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, now)

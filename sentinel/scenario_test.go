@@ -72,8 +72,8 @@ type scenario struct {
 	seq            uint64 // Seq of the last printed View
 	logged         map[string]bool
 	printAlerts    bool
-	alert          bool // last printed Alert.On
-	shortAlert     bool // last printed Alert.Short
+	alert          bool // last printed alert state
+	shortAlert     bool // last printed short alert state
 }
 
 // fakeSentinel is a simulated Sentinel.

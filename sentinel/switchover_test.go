@@ -48,7 +48,7 @@ func newTestSwitchover(t *testing.T, cluster *mockCluster, master string) *switc
 
 // A Sentinel of another group neither prevents a switchover nor takes part in it.
 func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
-	for _, claim := range []string{"another master", "the replica is a master", "the same"} {
+	for _, claim := range []string{"another master", "the replica is a master", "the same master"} {
 		t.Run(claim, func(t *testing.T) {
 			cluster := newMockCluster(t, 3)
 			replica := cluster.addReplica(t, nil)
@@ -58,7 +58,7 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 				state.Addr = "127.0.0.1:1"
 			case "the replica is a master":
 				state.Replicas = []redistest.PeerState{{Addr: replica, Fields: map[string]string{"role-reported": "master"}}}
-			case "the same": // TILT leaves the foreign Sentinel as the only one able to run a failover
+			case "the same master": // TILT leaves the foreign Sentinel as the only one able to run a failover
 				for _, sentinel := range cluster.sentinels {
 					sentinel.Update(func(st *redistest.SentinelState) { st.Tilt = true })
 				}
@@ -77,7 +77,7 @@ func TestSwitchoverIgnoresForeignSentinels(t *testing.T) {
 				return len(stats.Masters[0].Troubles) > 0
 			})
 			s.DryRun = true
-			if err := s.check(t.Context()); (err != nil) != (claim == "the same") || s.via == foreign.Addr() {
+			if err := s.check(t.Context()); (err != nil) != (claim == "the same master") || s.via == foreign.Addr() {
 				t.Errorf("check = %v and chose Sentinel %q; the foreign Sentinel is %s", err, s.via, foreign.Addr())
 			}
 			if got := s.agreedMaster(); got != cluster.master.Addr() {
@@ -235,6 +235,6 @@ func TestSwitchoverSkipsDemotionIfNewMasterLacksWrites(t *testing.T) {
 	s.Say = func(line string) { output += line }
 	s.demote(t.Context())
 	if role, err := master.Role(t.Context()); role != "master" || !strings.Contains(output, "bytes that another replica") {
-		t.Errorf("%s, %v: %s", role, err, output)
+		t.Errorf("role = %s, %v; want master and a skipped demotion; output: %s", role, err, output)
 	}
 }

@@ -120,7 +120,7 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		synctest.Wait()
 		v := tr.View()
 		if !v.Serving() || v.Master != nodeA || !v.Proven {
-			t.Fatalf("%+v", v)
+			t.Fatalf("unexpected View %+v", v)
 		}
 		<-time.After(500 * time.Millisecond) // let minProbeInterval pass since the last probe
 		before := tr.probes.Load()
@@ -177,7 +177,7 @@ func TestConfirmedDoubtSupersedesView(t *testing.T) {
 			t.Errorf("the View was superseded after %v, want 0", took)
 		}
 		if current := tr.View(); current.State != Doubt || current.Seq != v.Seq+1 || current.Reason != "gone" {
-			t.Errorf("%+v", current)
+			t.Errorf("unexpected View %+v", current)
 		}
 		probes := tr.probes.Load()
 		tr.Doubt(v, "late")
@@ -189,7 +189,7 @@ func TestConfirmedDoubtSupersedesView(t *testing.T) {
 		current := tr.View()
 		<-current.Superseded()
 		if v := tr.View(); !v.Serving() || v.Master != nodeA {
-			t.Errorf("%+v", v)
+			t.Errorf("unexpected View %+v", v)
 		}
 	})
 }
@@ -208,12 +208,12 @@ func TestHungMasterIsServedUntilSentinelsReportItDown(t *testing.T) {
 			<-time.After(time.Second)
 		}
 		if tr.View() != v {
-			t.Fatalf("%+v", tr.View())
+			t.Fatalf("unexpected View %+v", tr.View())
 		}
 		tr.reportAll(nodeA, 1, "master,s_down")
 		synctest.Wait()
 		if tr.View().State != Doubt {
-			t.Fatalf("%+v", tr.View())
+			t.Fatalf("unexpected View %+v", tr.View())
 		}
 		if tr.maxConcurrent.Load() != 1 {
 			t.Errorf("%d concurrent probes, want 1", tr.maxConcurrent.Load())
@@ -239,7 +239,7 @@ func TestProbeIsCancelledForNewMaster(t *testing.T) {
 		tr.reportAll(nodeB, 2, "master")
 		synctest.Wait()
 		if v := tr.View(); !v.Serving() || v.Master != nodeB || v.Epoch != 2 || time.Since(start) != 0 {
-			t.Errorf("%+v after %v", v, time.Since(start))
+			t.Errorf("View = %+v after %v, want nodeB served immediately in epoch 2", v, time.Since(start))
 		}
 		if tr.maxConcurrent.Load() != 1 {
 			t.Errorf("%d concurrent probes, want 1", tr.maxConcurrent.Load())
@@ -295,7 +295,7 @@ func TestFailoverEventFencesImmediately(t *testing.T) {
 		tr.sendEvent(t.Context(), e)
 		synctest.Wait()
 		if v := tr.View(); v.State != Fenced || v.Master != nodeA {
-			t.Errorf("%+v", v)
+			t.Errorf("unexpected View %+v", v)
 		}
 		if tr.polls.Load() == polls {
 			t.Error("the event triggered no poll")

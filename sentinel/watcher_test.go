@@ -48,7 +48,8 @@ func newMockCluster(t *testing.T, n int) *mockCluster {
 	return s
 }
 
-// fastConfig returns a configuration with short intervals that lists the cluster's first Sentinels.
+// fastConfig returns a configuration with short intervals. It lists only the given number of
+// Sentinels; the others must be discovered.
 func fastConfig(s *mockCluster, configured int) (config.Sentinel, config.Failover) {
 	var addrs []string
 	for _, sentinel := range s.sentinels[:configured] {
@@ -89,7 +90,7 @@ func TestSentinelsAreDiscoveredFromOneAddress(t *testing.T) {
 	for i, sentinel := range s.sentinels {
 		got := f.sentinelStats(sentinel.Addr())
 		if got.ID != fmt.Sprintf("id%d", i) || got.Configured != (i == 0) || len(got.Masters) != 1 || got.Masters[0].Epoch != 1 {
-			t.Errorf("%+v", got)
+			t.Errorf("unexpected Sentinel stats %+v", got)
 		}
 	}
 	if m := f.group.Stats().Masters[0]; m.KnownSentinels != 3 || m.NeededSentinels != 2 {
@@ -200,7 +201,7 @@ func TestSentinelErrorsAreReportedClearly(t *testing.T) {
 				t.Errorf("the error leaks the password: %s", sentinelErrors(got))
 			}
 			if !c.pollsSucceed && (got.Connected || got.ErrorCount == 0) {
-				t.Errorf("%+v", got)
+				t.Errorf("unexpected Sentinel stats %+v", got)
 			}
 		})
 	}
@@ -327,7 +328,7 @@ func TestBrokenSubscriptionIsReopened(t *testing.T) {
 	checkReopened("half a message", func() { sentinel.Handle("PING", redistest.PartialReply("*4\r\n$8\r\npmess")) })
 	checkReopened("a closed connection", sentinel.CloseConns)
 	if f.tracker.View().Master != s.master.Addr() {
-		t.Errorf("%+v", f.tracker.View())
+		t.Errorf("View = %+v, want the same master", f.tracker.View())
 	}
 }
 
@@ -397,7 +398,7 @@ func TestTrackerFollowsSwitchWhileLeaderListsOldAddress(t *testing.T) {
 		return !slices.ContainsFunc(f.group.Stats().Sentinels, func(s SentinelStats) bool { return s.Masters[0].Epoch != 2 })
 	})
 	if v := f.tracker.View(); v != after || after.Seq <= before.Seq {
-		t.Errorf("%+v after %+v", v, after)
+		t.Errorf("View = %+v, want it unchanged from %+v", v, after)
 	}
 }
 

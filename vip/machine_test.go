@@ -97,7 +97,7 @@ func (s *scenario) randomInput(r *rand.Rand) []action {
 	case 0:
 		return s.m.onFitness(s.now, Fitness{
 			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able, Able, Able}[r.IntN(8)],
-			Waits:    r.IntN(2) == 0, Proved: s.now.Add(-time.Duration(r.IntN(2)) * time.Second), Why: "so", LocalMaster: r.IntN(2) == 0,
+			Waits:    r.IntN(2) == 0, Proved: s.now.Add(-time.Duration(r.IntN(2)) * time.Second), Why: "test", LocalMaster: r.IntN(2) == 0,
 		})
 	case 1:
 		return s.m.onLinkState(s.now, []string{"", "", "down"}[r.IntN(3)])

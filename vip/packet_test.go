@@ -135,7 +135,7 @@ func TestPlainChecksumCoversOnlyMessage(t *testing.T) {
 	packet6 := capturedPackets(t)["v3-ipv6"]
 	a, _ = decode(packet6)
 	if b := a.encode(config.ChecksumPlain, packet6.from, packet6.to); !bytes.Equal(b, packet6.data) {
-		t.Error("config.Plain changed the IPv6 encoding, want no effect")
+		t.Error("config.ChecksumPlain changed the IPv6 encoding, want no effect")
 	}
 }
 

@@ -269,7 +269,7 @@ func (sim *simulation) injectFault(n *simNode) {
 	case 4:
 		f := Fitness{
 			Standing: []Standing{Barred, Closed, Helpless, Lesser, Able, Able}[sim.rng.IntN(6)], Waits: sim.rng.IntN(2) == 0,
-			Proved: sim.now, Why: "so",
+			Proved: sim.now, Why: "test",
 		}
 		sim.tracef("%s has standing %d", n.name(), f.Standing)
 		if !n.frozen {
