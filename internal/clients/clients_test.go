@@ -76,9 +76,9 @@ func TestLibrariesShareConnections(t *testing.T) {
 			} else if rest, ok := strings.CutPrefix(command, "{c}"); ok {
 				command = build(t, "cc", "-o", "{}", "c/hiredis.c", "-lhiredis") + rest
 			}
-			f := startHoldfast(t, c)
-			version := startClient(t, f.Addr, command).readLine()
-			awaitAllShared(t, f)
+			endpoint := startHoldfast(t, c)
+			version := startClient(t, endpoint.Addr, command).readLine()
+			awaitAllShared(t, endpoint)
 			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(string(documented), row) && (!lib.systemInstalled || os.Getenv("CI") == "true") {
 				t.Errorf("docs/compatibility.md has no row %q", row)
 			}
@@ -86,11 +86,11 @@ func TestLibrariesShareConnections(t *testing.T) {
 	}
 	for name, commandList := range recordedHandshakes {
 		t.Run(name, func(t *testing.T) {
-			f := startHoldfast(t, c)
+			endpoint := startHoldfast(t, c)
 			for range 20 {
-				sendCommands(t, f.Addr, commandList+", SET k v, GET k")
+				sendCommands(t, endpoint.Addr, commandList+", SET k v, GET k")
 			}
-			awaitAllShared(t, f)
+			awaitAllShared(t, endpoint)
 			if !strings.Contains(string(documented), "| "+name+" | ") {
 				t.Errorf("docs/compatibility.md has no row for %s", name)
 			}
@@ -110,22 +110,22 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 		"SENTINEL FAILOVER": func(ctx context.Context, c *redistest.Cluster, _ *chaos.RunningEndpoint) error {
 			return c.Failover(ctx)
 		},
-		"holdfast switchover": func(ctx context.Context, _ *redistest.Cluster, f *chaos.RunningEndpoint) error {
-			return f.Switchover(ctx)
+		"holdfast switchover": func(ctx context.Context, _ *redistest.Cluster, endpoint *chaos.RunningEndpoint) error {
+			return endpoint.Switchover(ctx)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
-			f := startHoldfast(t, c)
-			p := startClient(t, f.Addr, writer+" go-redis-writer {host} {port}")
+			endpoint := startHoldfast(t, c)
+			p := startClient(t, endpoint.Addr, writer+" go-redis-writer {host} {port}")
 			p.readLine() // wait until it is writing
-			old := servingMaster(t, f)
-			if err := failover(t.Context(), c, f); err != nil {
+			old := servingMaster(t, endpoint)
+			if err := failover(t.Context(), c, endpoint); err != nil {
 				t.Fatal(err)
 			}
 			eventually(t, func() (bool, string) {
-				now := servingMaster(t, f)
-				return now != old && now != "", "current master: " + now
+				current := servingMaster(t, endpoint)
+				return current != old && current != "", "current master: " + current
 			})
 			p.in.Close()
 			slowest := p.readLine()
@@ -141,10 +141,10 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 const testTimeout = 30 * time.Second
 
 // awaitAllShared waits until f has at least twenty clients, all on shared connections.
-func awaitAllShared(t *testing.T, f *chaos.RunningEndpoint) {
+func awaitAllShared(t *testing.T, endpoint *chaos.RunningEndpoint) {
 	t.Helper()
 	eventually(t, func() (bool, string) {
-		st := status(t, f)
+		st := status(t, endpoint)
 		pinned := st.Masters[0].Traffic.Pinned
 		maps.DeleteFunc(pinned, func(_ string, n int) bool { return n == 0 })
 		return st.Proxy.Clients >= 20 && st.Proxy.Shared <= maxSharedConns && len(pinned) == 0,
@@ -153,17 +153,17 @@ func awaitAllShared(t *testing.T, f *chaos.RunningEndpoint) {
 }
 
 // servingMaster returns the address of the master that f serves, or "" if there is none.
-func servingMaster(t *testing.T, f *chaos.RunningEndpoint) string {
+func servingMaster(t *testing.T, endpoint *chaos.RunningEndpoint) string {
 	t.Helper()
-	if m := status(t, f).Masters[0]; m.State == "serving" {
+	if m := status(t, endpoint).Masters[0]; m.State == "serving" {
 		return m.Address
 	}
 	return ""
 }
 
-func status(t *testing.T, f *chaos.RunningEndpoint) *health.Status {
+func status(t *testing.T, endpoint *chaos.RunningEndpoint) *health.Status {
 	t.Helper()
-	st, err := f.Status(t.Context())
+	st, err := endpoint.Status(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -186,12 +186,12 @@ func eventually(t *testing.T, cond func() (bool, string)) {
 
 func startHoldfast(t *testing.T, c *redistest.Cluster) *chaos.RunningEndpoint {
 	t.Helper()
-	f, err := chaos.Holdfast(rig.Binary(t), "confirmed", "").Start(t.Context(), c, io.Discard)
+	endpoint, err := chaos.Holdfast(rig.Binary(t), "confirmed", "").Start(t.Context(), c, io.Discard)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(f.Stop)
-	return f
+	t.Cleanup(endpoint.Stop)
+	return endpoint
 }
 
 // sendCommands connects, sends a comma-separated list of commands and reads one reply for each. The

@@ -28,7 +28,7 @@ func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := filepath.Join(t.TempDir(), "done")
-	done := func() int {
+	jobsDone := func() int {
 		text, _ := os.ReadFile(file) // missing before the first job
 		return len(slices.Compact(slices.Sorted(strings.FieldsSeq(string(text)))))
 	}
@@ -48,7 +48,7 @@ func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
 	await := func(n int) {
 		t.Helper()
 		if err := worker.Await(t.Context(), func() error {
-			if got := done(); got < n {
+			if got := jobsDone(); got < n {
 				return fmt.Errorf("%d of %d jobs have run", got, jobs)
 			}
 			return nil
@@ -60,7 +60,7 @@ func TestSidekiqRunsEveryJobThroughASwitchover(t *testing.T) {
 	if _, err := h.RunCommand(t.Context(), "switchover", "mymaster"); err != nil {
 		t.Fatal(err)
 	}
-	if done() == jobs {
+	if jobsDone() == jobs {
 		t.Fatal("all jobs had run before the switchover ended")
 	}
 	await(jobs)

@@ -22,18 +22,18 @@ func migrationRounds() int {
 }
 
 // switchToIPv6 restarts the nodes with an IPv6 virtual address and IPv6 adverts.
-func (env *testEnv) switchToIPv6(owners ...*machine) {
+func (env *testEnv) switchToIPv6(nodes ...*machine) {
 	env.Helper()
 	env.vip = netip.MustParseAddr("fd00:78::100")
 	env.owners = env.lan.WatchOwners(env.T, env.vip)
-	for _, m := range owners {
+	for _, m := range nodes {
 		m.holdfast.Stop(env.T)
 		m.reconfigure("0.0.0.0:6379", "[::]:6379", "[10.78.0.100]", `["fd00:78::100"]`, "[10.78.0.11, 10.78.0.12]", `["fd00:78::11", "fd00:78::12"]`,
 			"router_id:", "version: 3\n    router_id:")
 	}
-	for _, m := range owners {
+	for _, m := range nodes {
 		m.startHoldfast()
-		env.owners.Await(env.T, owners[0].Name)
+		env.owners.Await(env.T, nodes[0].Name)
 		env.await(m.Name+" is ready", m.checkReady)
 	}
 }
@@ -58,15 +58,15 @@ func TestMigrationRoundTrips(t *testing.T) {
 					}))
 				}
 				for _, size := range sizes {
-					load, start, longest := env.startWorkload(size), time.Now(), time.Duration(0)
+					load, start, maxLatency := env.startWorkload(size), time.Now(), time.Duration(0)
 					load.awaitProgress()
 					for range rounds {
 						for _, from := range []*machine{n1, n2} {
 							from.yield(fmt.Sprintf("now owns the addresses; %d clients migrated", size))
-							longest = max(longest, load.awaitProgress())
+							maxLatency = max(maxLatency, load.awaitProgress())
 						}
 					}
-					t.Logf("forwarding %s, %d clients, %d round trips: highest latency %v", forwarding, size, rounds, longest)
+					t.Logf("forwarding %s, %d clients, %d round trips: highest latency %v", forwarding, size, rounds, maxLatency)
 					if overlap := env.owners.OverlapTime(start); overlap > time.Second {
 						t.Errorf("two machines owned the address for %v", overlap)
 					}

@@ -126,12 +126,12 @@ func (c *counter) run(ctx context.Context, conn *connection, key string) {
 
 // awaitProgress waits until every client has made progress, and returns the highest latency since
 // the previous call.
-func (load *workload) awaitProgress() (longest time.Duration) {
+func (load *workload) awaitProgress() (maxLatency time.Duration) {
 	load.env.Helper()
 	initial := make([]int, len(load.counters))
 	read := func(i int) int {
 		n, latency := load.counters[i].progress(load.env)
-		longest = max(longest, latency)
+		maxLatency = max(maxLatency, latency)
 		return n
 	}
 	for i := range initial {
@@ -145,20 +145,20 @@ func (load *workload) awaitProgress() (longest time.Duration) {
 		}
 		return nil
 	})
-	return longest
+	return maxLatency
 }
 
 // progress returns the current count and the highest latency since the previous call. It fails the
 // test if the client has failed.
-func (c *counter) progress(env *testEnv) (n int, longest time.Duration) {
+func (c *counter) progress(env *testEnv) (n int, maxLatency time.Duration) {
 	env.Helper()
 	c.Lock()
 	defer c.Unlock()
 	if c.err != nil {
 		env.Fatal(c.err)
 	}
-	longest, c.maxLatency = c.maxLatency, 0
-	return c.n, longest
+	maxLatency, c.maxLatency = c.maxLatency, 0
+	return c.n, maxLatency
 }
 
 // failure returns the error that stopped the client, or nil if it is still running.

@@ -209,8 +209,8 @@ func TestOwnerReloadKeepsAddressAndClients(t *testing.T) {
 		env.must(err)
 		n1.holdfast.Signal(syscall.SIGHUP)
 		env.await("a successor has taken over", func() error {
-			if now, err := n1.status(); err != nil || now.PID == before.PID || now.Reload.TookOver.IsZero() {
-				return fmt.Errorf("process %d is serving, want a successor of %d: %v", now.PID, before.PID, err)
+			if after, err := n1.status(); err != nil || after.PID == before.PID || after.Reload.TookOver.IsZero() {
+				return fmt.Errorf("process %d is serving, want a successor of %d: %v", after.PID, before.PID, err)
 			}
 			return nil
 		})

@@ -113,11 +113,11 @@ func (o *Owners) record(node string, added bool) {
 
 // currentLocked returns the sorted names of the nodes that have the address. o.mu must be locked.
 func (o *Owners) currentLocked() (nodes []string) {
-	for _, m := range o.events {
-		if m.added {
-			nodes = append(nodes, m.node)
+	for _, e := range o.events {
+		if e.added {
+			nodes = append(nodes, e.node)
 		} else {
-			nodes = slices.DeleteFunc(nodes, func(n string) bool { return n == m.node })
+			nodes = slices.DeleteFunc(nodes, func(n string) bool { return n == e.node })
 		}
 	}
 	slices.Sort(nodes)
@@ -164,8 +164,8 @@ func (o *Owners) UnownedTime(since time.Time) time.Duration {
 func (o *Owners) Moves(since time.Time) (n int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, m := range o.events {
-		if m.added && m.at.After(since) {
+	for _, e := range o.events {
+		if e.added && e.at.After(since) {
 			n++
 		}
 	}
@@ -184,9 +184,9 @@ func (o *Owners) totalTime(since time.Time, include func(owners int) bool) (sum 
 			from = at
 		}
 	}
-	for _, m := range o.events {
-		advanceTo(m.at)
-		if m.added {
+	for _, e := range o.events {
+		advanceTo(e.at)
+		if e.added {
 			owners++
 		} else {
 			owners--
@@ -201,12 +201,12 @@ func (o *Owners) history() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	var b strings.Builder
-	for _, m := range o.events {
+	for _, e := range o.events {
 		verb := "removed from"
-		if m.added {
+		if e.added {
 			verb = "added to"
 		}
-		fmt.Fprintf(&b, "\n  %s %s %s", m.at.Format("15:04:05.000"), verb, m.node)
+		fmt.Fprintf(&b, "\n  %s %s %s", e.at.Format("15:04:05.000"), verb, e.node)
 	}
 	return b.String()
 }

@@ -152,7 +152,7 @@ func (p *Probe) Await(tb testing.TB, node string) {
 	for {
 		p.mu.Lock()
 		changed := p.changed
-		ok := slices.ContainsFunc(p.replies, func(a probeReply) bool { return a.from == node && a.sentAt.After(since) })
+		ok := slices.ContainsFunc(p.replies, func(r probeReply) bool { return r.from == node && r.sentAt.After(since) })
 		p.mu.Unlock()
 		if ok {
 			return
@@ -170,9 +170,9 @@ func (p *Probe) LongestOutage(since time.Time) (longest time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	last := since
-	for _, a := range p.replies {
-		if a.receivedAt.After(last) {
-			longest, last = max(longest, a.receivedAt.Sub(last)), a.receivedAt
+	for _, r := range p.replies {
+		if r.receivedAt.After(last) {
+			longest, last = max(longest, r.receivedAt.Sub(last)), r.receivedAt
 		}
 	}
 	return max(longest, time.Since(last))
@@ -183,12 +183,12 @@ func (p *Probe) history() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var b strings.Builder
-	for i, a := range p.replies {
-		if i == 0 || a.from != p.replies[i-1].from || a.receivedAt.Sub(p.replies[i-1].receivedAt) > 10*probeInterval {
+	for i, r := range p.replies {
+		if i == 0 || r.from != p.replies[i-1].from || r.receivedAt.Sub(p.replies[i-1].receivedAt) > 10*probeInterval {
 			if i > 0 {
 				fmt.Fprintf(&b, " to %s", p.replies[i-1].receivedAt.Format("15:04:05.000"))
 			}
-			fmt.Fprintf(&b, "\n  %s answered from %s", a.from, a.receivedAt.Format("15:04:05.000"))
+			fmt.Fprintf(&b, "\n  %s answered from %s", r.from, r.receivedAt.Format("15:04:05.000"))
 		}
 	}
 	if n := len(p.replies); n > 0 {

@@ -64,9 +64,9 @@ func monitoredMaster(conf string) (addr string, err error) {
 	}
 	defer f.Close()
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		w := strings.Fields(lines.Text())
-		if len(w) == 6 && w[0] == "sentinel" && w[1] == "monitor" {
-			return net.JoinHostPort(w[3], w[4]), nil
+		fields := strings.Fields(lines.Text())
+		if len(fields) == 6 && fields[0] == "sentinel" && fields[1] == "monitor" {
+			return net.JoinHostPort(fields[3], fields[4]), nil
 		}
 	}
 	return "", fmt.Errorf("%s: no sentinel monitor line", conf)

@@ -30,33 +30,33 @@ type network struct {
 // newNetwork creates connected hosts with these names. Node i has the address 10.77.<i>.2, and the
 // endpoints share the next segment, 10.77.<len(nodes)>.0/24.
 func newNetwork(nodes, endpoints []string) (*network, error) {
-	w := &network{}
-	if err := w.build(nodes, endpoints); err != nil {
-		w.close()
+	nw := &network{}
+	if err := nw.build(nodes, endpoints); err != nil {
+		nw.close()
 		return nil, fmt.Errorf("%w: %w", errNamespaces, err)
 	}
-	return w, nil
+	return nw, nil
 }
 
-func (w *network) build(nodes, endpoints []string) (err error) {
-	if w.router, err = NewHost("router"); err != nil {
+func (nw *network) build(nodes, endpoints []string) (err error) {
+	if nw.router, err = NewHost("router"); err != nil {
 		return err
 	}
-	if err := w.router.InNamespace(enableForwarding); err != nil {
+	if err := nw.router.InNamespace(enableForwarding); err != nil {
 		return err
 	}
 	for i, name := range nodes {
-		if err := w.addHost(name, i, 2, "addr add 10.77.%d.1/24 dev port%d", i, i); err != nil {
+		if err := nw.addHost(name, i, 2, "addr add 10.77.%d.1/24 dev port%d", i, i); err != nil {
 			return err
 		}
 	}
 	segment := len(nodes)
-	if err := w.router.runIP("link add lan type bridge stp_state 0 mcast_snooping 0",
+	if err := nw.router.runIP("link add lan type bridge stp_state 0 mcast_snooping 0",
 		fmt.Sprintf("addr add 10.77.%d.1/24 dev lan", segment), "link set lan up"); err != nil {
 		return err
 	}
 	for i, name := range endpoints {
-		if err := w.addHost(name, segment, 2+i, "link set port%d master lan", segment+i); err != nil {
+		if err := nw.addHost(name, segment, 2+i, "link set port%d master lan", segment+i); err != nil {
 			return err
 		}
 	}
@@ -70,15 +70,15 @@ func enableForwarding() error {
 
 // addHost creates a host with the address 10.77.<segment>.<hostNum> and links it to a new port of
 // the router. command and args format the ip(8) command that configures that port.
-func (w *network) addHost(name string, segment, hostNum int, command string, args ...any) error {
+func (nw *network) addHost(name string, segment, hostNum int, command string, args ...any) error {
 	h, err := NewHost(name)
 	if err != nil {
 		return err
 	}
-	port := fmt.Sprintf("port%d", len(w.hosts))
-	w.hosts = append(w.hosts, h)
+	port := fmt.Sprintf("port%d", len(nw.hosts))
+	nw.hosts = append(nw.hosts, h)
 	h.addr = fmt.Sprintf("10.77.%d.%d", segment, hostNum)
-	err = w.router.runIP(
+	err = nw.router.runIP(
 		fmt.Sprintf("link add %s type veth peer name eth0 netns /proc/%d/fd/%d", port, os.Getpid(), h.ns.Fd()),
 		fmt.Sprintf(command, args...),
 		fmt.Sprintf("link set %s up", port))
@@ -109,9 +109,9 @@ func (h *Host) runIP(commands ...string) error {
 
 // partition makes the router silently drop all packets between the hosts in a and those in b, in
 // both directions. Existing partitions stay in effect.
-func (w *network) partition(a, b []*Host) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
+func (nw *network) partition(a, b []*Host) error {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
 	var rules []string
 	for _, x := range a {
 		for _, y := range b {
@@ -120,21 +120,21 @@ func (w *network) partition(a, b []*Host) error {
 				fmt.Sprintf("from %s to %s blackhole", y.addr, x.addr))
 		}
 	}
-	rules = slices.DeleteFunc(rules, func(r string) bool { return slices.Contains(w.blackholes, r) })
-	w.blackholes = append(w.blackholes, rules...)
-	return w.applyRules("add", rules)
+	rules = slices.DeleteFunc(rules, func(r string) bool { return slices.Contains(nw.blackholes, r) })
+	nw.blackholes = append(nw.blackholes, rules...)
+	return nw.applyRules("add", rules)
 }
 
 // heal removes all partitions.
-func (w *network) heal() error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	rules := w.blackholes
-	w.blackholes = nil
-	return w.applyRules("del", rules)
+func (nw *network) heal() error {
+	nw.mu.Lock()
+	defer nw.mu.Unlock()
+	rules := nw.blackholes
+	nw.blackholes = nil
+	return nw.applyRules("del", rules)
 }
 
-func (w *network) applyRules(verb string, rules []string) error {
+func (nw *network) applyRules(verb string, rules []string) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -142,16 +142,16 @@ func (w *network) applyRules(verb string, rules []string) error {
 	for i, r := range rules {
 		commands[i] = "rule " + verb + " " + r
 	}
-	return w.router.runIP(commands...)
+	return nw.router.runIP(commands...)
 }
 
 // close releases all namespaces.
-func (w *network) close() {
-	if w == nil {
+func (nw *network) close() {
+	if nw == nil {
 		return
 	}
-	for _, h := range w.hosts {
+	for _, h := range nw.hosts {
 		h.Close()
 	}
-	w.router.Close()
+	nw.router.Close()
 }

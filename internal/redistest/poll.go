@@ -27,7 +27,7 @@ func withDefaultTimeout(ctx context.Context, d time.Duration) (context.Context, 
 // permanentError wraps an error that makes poll stop retrying.
 type permanentError struct{ error }
 
-func (f permanentError) Unwrap() error { return f.error }
+func (e permanentError) Unwrap() error { return e.error }
 
 // poll calls check until it returns nil or a permanentError. If ctx is done first, poll returns the
 // last error of check, joined with the context's cause.

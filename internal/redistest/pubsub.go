@@ -115,8 +115,8 @@ func (s *ScriptedServer) Publish(channel, payload string) (receivers int) {
 
 func (c *Conn) encodeMessage(elems ...string) []byte {
 	frame := c.pushHeader(len(elems))
-	for _, w := range elems {
-		frame = redcon.AppendBulkString(frame, w)
+	for _, elem := range elems {
+		frame = redcon.AppendBulkString(frame, elem)
 	}
 	return frame
 }

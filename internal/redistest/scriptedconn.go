@@ -38,20 +38,20 @@ func newConn(s *ScriptedServer, id int, nc net.Conn) *Conn {
 // lockedWriter writes to the connection under writeMu, so that writes do not interleave.
 type lockedWriter struct{ c *Conn }
 
-func (s lockedWriter) Write(p []byte) (int, error) {
-	s.c.writeMu.Lock()
-	defer s.c.writeMu.Unlock()
-	return s.c.stream.Write(p)
+func (w lockedWriter) Write(p []byte) (int, error) {
+	w.c.writeMu.Lock()
+	defer w.c.writeMu.Unlock()
+	return w.c.stream.Write(p)
 }
 
 // hookReader reads from the connection and passes the data to the server's OnRead hook.
 type hookReader struct{ c *Conn }
 
-func (e hookReader) Read(p []byte) (int, error) {
-	n, err := e.c.stream.Read(p)
-	if hook := e.c.server.readHook(); hook != nil && n > 0 {
-		hook(e.c, p[:n])
-		err = errors.Join(err, e.c.Flush())
+func (r hookReader) Read(p []byte) (int, error) {
+	n, err := r.c.stream.Read(p)
+	if hook := r.c.server.readHook(); hook != nil && n > 0 {
+		hook(r.c, p[:n])
+		err = errors.Join(err, r.c.Flush())
 	}
 	return n, err
 }

@@ -253,7 +253,7 @@ func instanceFields(name, addr, id, flags string) []field {
 // mergeFields applies overrides to list, appending the fields that it lacks.
 func mergeFields(list []field, overrides map[string]string) []field {
 	for _, name := range slices.Sorted(maps.Keys(overrides)) {
-		i := slices.IndexFunc(list, func(p field) bool { return p.name == name })
+		i := slices.IndexFunc(list, func(f field) bool { return f.name == name })
 		if i < 0 {
 			list = append(list, field{name, overrides[name]})
 		} else {
@@ -265,8 +265,8 @@ func mergeFields(list []field, overrides map[string]string) []field {
 
 func (c *Conn) writeFields(list []field) {
 	c.WriteMap(len(list))
-	for _, p := range list {
-		c.writePairs(p.name, p.value)
+	for _, f := range list {
+		c.writePairs(f.name, f.value)
 	}
 }
 
@@ -293,12 +293,12 @@ func (c *Conn) writeReplicas(m *MasterState) {
 // writeSentinels writes the list of other Sentinels. A Sentinel's name is its id.
 func (c *Conn) writeSentinels(m *MasterState) {
 	c.WriteArray(len(m.Sentinels))
-	for _, o := range m.Sentinels {
-		c.writeFields(mergeFields(slices.Concat(instanceFields(o.ID, o.Addr, o.ID, o.flagsOr("sentinel")), []field{
+	for _, peer := range m.Sentinels {
+		c.writeFields(mergeFields(slices.Concat(instanceFields(peer.ID, peer.Addr, peer.ID, peer.flagsOr("sentinel")), []field{
 			{"last-hello-message", "100"},
 			{"voted-leader", "?"},
 			{"voted-leader-epoch", "0"},
-		}), o.Fields))
+		}), peer.Fields))
 	}
 }
 

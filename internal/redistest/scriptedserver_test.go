@@ -33,46 +33,46 @@ func dial(t *testing.T, addr string) *rawClient {
 	return &rawClient{nc, t, bufio.NewReader(nc)}
 }
 
-func (p *rawClient) send(text string) {
-	p.t.Helper()
-	if _, err := io.WriteString(p, text); err != nil {
-		p.t.Fatal(err)
+func (c *rawClient) send(text string) {
+	c.t.Helper()
+	if _, err := io.WriteString(c, text); err != nil {
+		c.t.Fatal(err)
 	}
 }
 
-func (p *rawClient) expect(text string) {
-	p.t.Helper()
+func (c *rawClient) expect(text string) {
+	c.t.Helper()
 	got := make([]byte, len(text))
-	if n, err := io.ReadFull(p.r, got); err != nil || string(got) != text {
-		p.t.Fatalf("received %q, %v, want %q", got[:n], err, text)
+	if n, err := io.ReadFull(c.r, got); err != nil || string(got) != text {
+		c.t.Fatalf("received %q, %v, want %q", got[:n], err, text)
 	}
 }
 
 // expectSilence fails the test if any data arrives within 50 ms.
-func (p *rawClient) expectSilence() {
-	p.t.Helper()
-	_ = p.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
-	defer func() { _ = p.SetReadDeadline(time.Now().Add(20 * time.Second)) }()
-	if b, err := p.r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
-		p.t.Fatalf("received %q, %v, want no data", b, err)
+func (c *rawClient) expectSilence() {
+	c.t.Helper()
+	_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond))
+	defer func() { _ = c.SetReadDeadline(time.Now().Add(20 * time.Second)) }()
+	if b, err := c.r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
+		c.t.Fatalf("received %q, %v, want no data", b, err)
 	}
 }
 
 func TestScriptedServerHandlers(t *testing.T) {
 	s := NewScriptedServer(t)
-	p := dial(t, s.Addr())
-	p.send("PING x\r\n")
-	p.expect("-ERR unknown command 'PING', with args beginning with: 'x' \r\n")
+	c := dial(t, s.Addr())
+	c.send("PING x\r\n")
+	c.expect("-ERR unknown command 'PING', with args beginning with: 'x' \r\n")
 	s.Handle("ping", OK)
 	s.Handle("CONFIG GET", Raw("*0\r\n"))
 	s.Handle("CONFIG", Error("ERR no"))
 	s.Handle("LATER", Sequence(Raw(":1\r\n"), Raw(":2\r\n")))
-	p.send("PING\r\nconfig get x\r\nCONFIG SET x y\r\nLATER\r\nLATER\r\nLATER\r\n")
-	p.expect("+OK\r\n*0\r\n-ERR no\r\n:1\r\n:2\r\n:2\r\n")
+	c.send("PING\r\nconfig get x\r\nCONFIG SET x y\r\nLATER\r\nLATER\r\nLATER\r\n")
+	c.expect("+OK\r\n*0\r\n-ERR no\r\n:1\r\n:2\r\n:2\r\n")
 	s.Handle("", OK)
 	s.Handle("CONFIG", nil)
-	p.send("CONFIG SET x y\r\n")
-	p.expect("+OK\r\n")
+	c.send("CONFIG SET x y\r\n")
+	c.expect("+OK\r\n")
 	if n := s.CountCommands("config set"); n != 2 {
 		t.Errorf("count of CONFIG SET = %d, want 2", n)
 	}
@@ -160,8 +160,8 @@ func TestAwaitCommand(t *testing.T) {
 	if _, err := s.AwaitCommand(ctx, "PING"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("AwaitCommand without a command: %v, want a timeout", err)
 	}
-	p := dial(t, s.Addr())
-	p.send("CLIENT SETNAME a\r\nclient setname b\r\n")
+	c := dial(t, s.Addr())
+	c.send("CLIENT SETNAME a\r\nclient setname b\r\n")
 	ctx = timeoutContext(t, 20*time.Second)
 	for _, name := range []string{"a", "b"} {
 		if cmd, err := s.AwaitCommand(ctx, "CLIENT SETNAME"); err != nil || cmd.Args[2] != name {
@@ -209,8 +209,8 @@ func TestScriptedServerCloseCleansUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Handle("HANG", Hang)
-	p := dial(t, s.Addr())
-	p.send("HANG\r\n")
+	c := dial(t, s.Addr())
+	c.send("HANG\r\n")
 	if _, err := s.AwaitCommand(timeoutContext(t, 20*time.Second), "HANG"); err != nil {
 		t.Fatal(err)
 	}

@@ -121,8 +121,8 @@ func (c *Conn) writeHello(mode, role string) {
 
 // writePairs writes alternating names and values, without a header.
 func (c *Conn) writePairs(strs ...string) {
-	for _, w := range strs {
-		c.WriteBulkString(w)
+	for _, s := range strs {
+		c.WriteBulkString(s)
 	}
 }
 

@@ -26,16 +26,16 @@ type binary struct {
 }
 
 // run returns the exit code and the standard output of a command.
-func (p binary) run(t *testing.T, args ...string) (code int, stdout string) {
+func (bin binary) run(t *testing.T, args ...string) (code int, stdout string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, p.path, args...)
+	cmd := exec.CommandContext(ctx, bin.path, args...)
 	// No command may reach a holdfast on the default port. A program built with -race would
 	// otherwise sleep for a second when it exits.
 	cmd.Env = []string{"GORACE=atexit_sleep_ms=0"}
 	if !slices.Contains(args, "-c") {
-		cmd.Env = append(cmd.Env, "HOLDFAST_HEALTH="+p.unusedAddr)
+		cmd.Env = append(cmd.Env, "HOLDFAST_HEALTH="+bin.unusedAddr)
 	}
 	out, err := cmd.Output()
 	if exit := new(exec.ExitError); err != nil && (!errors.As(err, &exit) || !exit.Exited()) {
@@ -47,13 +47,13 @@ func (p binary) run(t *testing.T, args ...string) (code int, stdout string) {
 // listCommands lists the subcommands and their flags. One exists if holdfast accepts it when
 // followed by -h. Candidates come from the help text and from known, because the help may omit
 // deprecated ones.
-func listCommands(t *testing.T, f facts, src *source, p binary, known map[string][]string) {
-	_, help := p.run(t, "help")
+func listCommands(t *testing.T, f facts, src *source, bin binary, known map[string][]string) {
+	_, help := bin.run(t, "help")
 	names := slices.AppendSeq(regexp.MustCompile(`[a-z][a-z-]+`).FindAllString(help, -1), maps.Keys(known))
 	slices.Sort(names)
 	flags := declaredFlags(src)
 	for _, name := range slices.Compact(names) {
-		code, help := p.run(t, name, "-h")
+		code, help := bin.run(t, name, "-h")
 		if code != 0 || name == "help" || name[0] == '-' {
 			continue
 		}
@@ -62,7 +62,7 @@ func listCommands(t *testing.T, f facts, src *source, p binary, known map[string
 			if !strings.Contains(help, "-"+flag) && !slices.Contains(known[name], "-"+flag) {
 				continue
 			}
-			if code, _ := p.run(t, name, "-"+flag+"="+declarations[0].value, "-h"); code != 0 {
+			if code, _ := bin.run(t, name, "-"+flag+"="+declarations[0].value, "-h"); code != 0 {
 				continue
 			}
 			// Commands may declare the same flag name differently. The usage text identifies this

@@ -40,13 +40,13 @@ func compare(current facts, releases map[string][]string, exceptions string, res
 	}
 	all := current.sorted()
 	for _, line := range slices.Sorted(maps.Keys(broken)) {
-		in := broken[line]
-		if i := slices.IndexFunc(all, func(now string) bool {
-			return subject(now) == subject(line) && !slices.Contains(releases[in[0]], now)
+		brokenReleases := broken[line]
+		if i := slices.IndexFunc(all, func(candidate string) bool {
+			return subject(candidate) == subject(line) && !slices.Contains(releases[brokenReleases[0]], candidate)
 		}); i >= 0 {
-			problem("changed, was in %s: %s\n\tnow: %s", strings.Join(in, ", "), line, all[i])
+			problem("changed, was in %s: %s\n\tnow: %s", strings.Join(brokenReleases, ", "), line, all[i])
 		} else {
-			problem("missing, was in %s: %s", strings.Join(in, ", "), line)
+			problem("missing, was in %s: %s", strings.Join(brokenReleases, ", "), line)
 		}
 	}
 	return problems

@@ -35,27 +35,27 @@ func awaitHTTP(t *testing.T, p *rig.Process, address string) {
 
 // listExits lists the exit codes of commands in a named situation, which the extra arguments set
 // up. It skips commands that the tree does not have.
-func listExits(t *testing.T, f facts, p binary, situation string, extra []string, commands ...string) {
+func listExits(t *testing.T, f facts, bin binary, situation string, extra []string, commands ...string) {
 	t.Helper()
 	for _, command := range commands {
 		if args := strings.Fields(command); f["command "+args[0]] {
-			code, stdout := p.run(t, append(args, extra...)...)
+			code, stdout := bin.run(t, append(args, extra...)...)
 			f.add("exit %s (%s): %d", command, situation, code)
 			listJSON(f, command, stdout)
 		}
 	}
 }
 
-// listOffline lists the exit codes that need no server.
-func listOffline(t *testing.T, f facts, p binary) {
+// listOfflineExits lists the exit codes that need no server.
+func listOfflineExits(t *testing.T, f facts, bin binary) {
 	for _, args := range []string{"", "help", "-h", "--help", "nonsense"} {
-		code, _ := p.run(t, strings.Fields(args)...)
+		code, _ := bin.run(t, strings.Fields(args)...)
 		f.add("exit %s: %d", strings.TrimSpace("holdfast "+args), code)
 	}
-	if code, _ := p.run(t, "--version"); code == 0 {
+	if code, _ := bin.run(t, "--version"); code == 0 {
 		f.add("command --version")
 	}
-	listExits(t, f, p, "no configuration", nil, "version", "man", "completion bash", "completion zsh", "completion fish",
+	listExits(t, f, bin, "no configuration", nil, "version", "man", "completion bash", "completion zsh", "completion fish",
 		"completion nonsense", "run", "check", "doctor", "switchover", "status -nonsense", "status nonsense")
 
 	file := func(content string) string {
@@ -63,40 +63,40 @@ func listOffline(t *testing.T, f facts, p binary) {
 		must(t, os.WriteFile(path, []byte(content), 0o600))
 		return path
 	}
-	valid := file(minimalConfig(t, p.unusedAddr, "100ms"))
-	listExits(t, f, p, "valid file", []string{"-c", valid}, "check", "check -print")
-	listExits(t, f, p, "invalid file", []string{"-c", file("nonsense: 1")}, "check", "run", "doctor", "status")
-	listExits(t, f, p, "missing file", []string{"-c", valid + ".missing"}, "check", "run")
-	if code, _ := p.run(t, "check", valid); code == 0 {
+	valid := file(minimalConfig(t, bin.unusedAddr, "100ms"))
+	listExits(t, f, bin, "valid file", []string{"-c", valid}, "check", "check -print")
+	listExits(t, f, bin, "invalid file", []string{"-c", file("nonsense: 1")}, "check", "run", "doctor", "status")
+	listExits(t, f, bin, "missing file", []string{"-c", valid + ".missing"}, "check", "run")
+	if code, _ := bin.run(t, "check", valid); code == 0 {
 		f.add("command check FILE")
 	}
-	listExits(t, f, p, "nothing listens", []string{"-a", p.unusedAddr},
+	listExits(t, f, bin, "nothing listens", []string{"-a", bin.unusedAddr},
 		"status", "ready", "health", "clients", "slowlog", "reload", "yield", "switchover mymaster")
 }
 
-// listUnready lists the exit codes for a holdfast that reaches no Sentinel.
-func listUnready(t *testing.T, f facts, p binary) {
-	h := rig.New(t, rig.Options{Binary: p.path, Config: minimalConfig(t, p.unusedAddr, "100ms")})
+// listUnreadyExits lists the exit codes for a holdfast that reaches no Sentinel.
+func listUnreadyExits(t *testing.T, f facts, bin binary) {
+	h := rig.New(t, rig.Options{Binary: bin.path, Config: minimalConfig(t, bin.unusedAddr, "100ms")})
 	awaitHTTP(t, h.Process, h.HealthAddr)
-	listExits(t, f, p, "no Sentinel", []string{"-c", h.ConfigFile}, "status", "ready", "health", "doctor -json", "switchover mymaster")
-	listSignal(t, f, h, "INT", syscall.SIGINT)
+	listExits(t, f, bin, "no Sentinel", []string{"-c", h.ConfigFile}, "status", "ready", "health", "doctor -json", "switchover mymaster")
+	listSignalExit(t, f, h, "INT", syscall.SIGINT)
 }
 
 // listServing lists what a holdfast shows while it serves a master with one replica and one Sentinel.
-func listServing(t *testing.T, f facts, src *source, p binary) {
+func listServing(t *testing.T, f facts, src *source, bin binary) {
 	cluster := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: rig.Timeout})
-	h := rig.New(t, rig.Options{Binary: p.path, Config: minimalConfig(t, cluster.Sentinels[0].Addr, "10s")})
+	h := rig.New(t, rig.Options{Binary: bin.path, Config: minimalConfig(t, cluster.Sentinels[0].Addr, "10s")})
 	must(t, h.AwaitReady(t.Context()))
 	listHTTP(t, f, src, h.HealthAddr)
 	listParameters(t, f, h.HealthAddr)
-	listExits(t, f, p, "serving", []string{"-c", h.ConfigFile}, "status", "ready", "health", "clients", "slowlog", "doctor -json",
+	listExits(t, f, bin, "serving", []string{"-c", h.ConfigFile}, "status", "ready", "health", "clients", "slowlog", "doctor -json",
 		"clients -kill 999", "yield nonsense", "switchover nonsense", "reload")
 	must(t, os.WriteFile(h.ConfigFile, []byte("nonsense: 1"), 0o600))
-	listExits(t, f, p, "file has become invalid", []string{"-a", h.HealthAddr}, "reload")
-	listSignal(t, f, h, "TERM", syscall.SIGTERM)
+	listExits(t, f, bin, "file has become invalid", []string{"-a", h.HealthAddr}, "reload")
+	listSignalExit(t, f, h, "TERM", syscall.SIGTERM)
 }
 
-func listSignal(t *testing.T, f facts, h *rig.Holdfast, name string, signal syscall.Signal) {
+func listSignalExit(t *testing.T, f facts, h *rig.Holdfast, name string, signal syscall.Signal) {
 	must(t, h.Signal(signal))
 	must(t, h.Await(t.Context(), func() error {
 		if h.Alive() {
@@ -112,7 +112,7 @@ func listSignal(t *testing.T, f facts, h *rig.Holdfast, name string, signal sysc
 }
 
 // listPopulatedSnapshots lists the health server's output when every field of its snapshots is set.
-func listPopulatedSnapshots(t *testing.T, f facts, src *source, p binary, probe string) {
+func listPopulatedSnapshots(t *testing.T, f facts, src *source, bin binary, probe string) {
 	address := freeAddress(t)
 	server, err := rig.StartProcess(nil, exec.Command(probe, "serve", address))
 	must(t, err)
@@ -127,7 +127,7 @@ func listPopulatedSnapshots(t *testing.T, f facts, src *source, p binary, probe 
 	for command, path := range map[string]string{"status": "/status", "clients": "/clients", "slowlog": "/slowlog"} {
 		_, body, err := rig.Get(t.Context(), nil, "http://"+address+path)
 		must(t, err)
-		_, stdout := p.run(t, command, "-json", "-a", address)
+		_, stdout := bin.run(t, command, "-json", "-a", address)
 		served, printed := facts{}, facts{}
 		listJSON(served, path, body)
 		listJSON(printed, path, stdout)

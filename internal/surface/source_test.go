@@ -112,15 +112,15 @@ func loadSource(t *testing.T, dir string) *source {
 	return s
 }
 
-// dependOn makes "go test" discard its cached result when a file in dir changes. The test cache
+// trackInTestCache makes "go test" discard its cached result when a file in dir changes. The test cache
 // does not track files that child processes read.
-func dependOn(t *testing.T, dir string) {
+func trackInTestCache(t *testing.T, dir string) {
 	_, err := os.ReadDir(dir)
 	must(t, err)
 }
 
 func parseFiles(t *testing.T, fset *token.FileSet, p listedPackage) (files []*ast.File) {
-	dependOn(t, p.Dir)
+	trackInTestCache(t, p.Dir)
 	for _, name := range p.GoFiles {
 		f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.SkipObjectResolution)
 		must(t, err)

@@ -67,7 +67,7 @@ func listSurface(t *testing.T, dir, path string, releases map[string][]string) (
 	api.list(f)
 
 	probe := filepath.Join(t.TempDir(), "probe")
-	dependOn(t, "probe")
+	trackInTestCache(t, "probe")
 	goCommand(t, dir, "build", "-ldflags=-s -w", "-o", probe, "./internal/surface/probe")
 	listConfig(t, f, src, probe)
 
@@ -82,12 +82,12 @@ func listSurface(t *testing.T, dir, path string, releases map[string][]string) (
 			}
 		}
 	}
-	p := binary{path: path, unusedAddr: freeAddress(t)}
-	listCommands(t, f, src, p, known)
-	listOffline(t, f, p)
-	listUnready(t, f, p)
-	listServing(t, f, src, p)
-	listPopulatedSnapshots(t, f, src, p, probe)
+	bin := binary{path: path, unusedAddr: freeAddress(t)}
+	listCommands(t, f, src, bin, known)
+	listOfflineExits(t, f, bin)
+	listUnreadyExits(t, f, bin)
+	listServing(t, f, src, bin)
+	listPopulatedSnapshots(t, f, src, bin, probe)
 	return f, api
 }
 

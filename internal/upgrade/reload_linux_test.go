@@ -34,8 +34,8 @@ func TestReloadToReleaseAndBack(t *testing.T) {
 		for _, setUp := range scenarios {
 			checks = append(checks, setUp())
 		}
-		for _, p := range round {
-			if takenOver := d.reload(p).Masters[0].Traffic.TakenOver; takenOver == 0 {
+		for _, bin := range round {
+			if takenOver := d.reload(bin).Masters[0].Traffic.TakenOver; takenOver == 0 {
 				t.Fatal("no command in flight was taken over")
 			}
 		}
@@ -49,19 +49,19 @@ func TestReloadToReleaseAndBack(t *testing.T) {
 
 func TestReloadDuringFailover(t *testing.T) {
 	tree, release := buildBinaries(t)
-	for name, p := range map[string][2]binary{"downgrade": {tree, release}, "upgrade": {release, tree}} {
+	for name, binaries := range map[string][2]binary{"downgrade": {tree, release}, "upgrade": {release, tree}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel() // the successor waits 10 s for a master
 
 			// With priority 0 the replica is not promoted, so the failover lasts as long as needed.
-			d := deploy(t, p[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
+			d := deploy(t, binaries[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
 			var checks, sends []func()
 			for _, setUp := range d.statefulScenarios() {
 				checks = append(checks, setUp())
 			}
 			checks = append(checks, d.startInterruptedPipeline(d.dial("interrupted", d.dedicatedAddr)))
-			for _, w := range d.heldClients() {
-				checks, sends = append(checks, w.check), append(sends, w.send)
+			for _, held := range d.heldClients() {
+				checks, sends = append(checks, held.check), append(sends, held.send)
 			}
 
 			d.master.Kill()
@@ -82,7 +82,7 @@ func TestReloadDuringFailover(t *testing.T) {
 				return nil
 			})
 
-			s := d.reload(p[1])
+			s := d.reload(binaries[1])
 			if takenOver := s.Masters[0].Traffic.TakenOver; s.Ready || takenOver == 0 {
 				t.Fatalf("%d held commands were taken over, ready: %v; want some, and not ready", takenOver, s.Ready)
 			}

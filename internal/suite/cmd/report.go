@@ -29,85 +29,85 @@ var (
 	notTestedLine = regexp.MustCompile(`SKIPPED, not tested.*`)
 )
 
-func (p *report) add(r result) {
-	p.countsFor(r.job)[r.outcome]++
-	p.print(r)
+func (rep *report) add(r result) {
+	rep.countsFor(r.job)[r.outcome]++
+	rep.print(r)
 	if r.outcome == failed {
-		p.failures = append(p.failures, r)
+		rep.failures = append(rep.failures, r)
 	}
 	if reason := notTestedLine.FindString(r.output); reason != "" {
-		p.untested = append(p.untested, fmt.Sprintf("%v: %s", r.job, reason))
+		rep.untested = append(rep.untested, fmt.Sprintf("%v: %s", r.job, reason))
 	}
-	if p.finished++; p.finished%200 == 0 && !p.verbose {
-		fmt.Fprintf(p.out, "%d done\n", p.finished)
+	if rep.finished++; rep.finished%200 == 0 && !rep.verbose {
+		fmt.Fprintf(rep.out, "%d done\n", rep.finished)
 	}
 }
 
-func (p *report) countsFor(j job) map[outcome]int {
+func (rep *report) countsFor(j job) map[outcome]int {
 	key := fmt.Sprintf("%s [%s]", j.pkg.ImportPath, j.variant.name)
-	if p.counts == nil {
-		p.counts = map[string]map[outcome]int{}
+	if rep.counts == nil {
+		rep.counts = map[string]map[outcome]int{}
 	}
-	if p.counts[key] == nil {
-		p.counts[key] = map[outcome]int{}
+	if rep.counts[key] == nil {
+		rep.counts[key] = map[outcome]int{}
 	}
-	return p.counts[key]
+	return rep.counts[key]
 }
 
-func (p *report) print(r result) {
-	if r.outcome == failed || p.verbose {
-		fmt.Fprintf(p.out, "%s %v %.2fs, CPU %.2fs\n", r.outcome, r.job, r.elapsed.Seconds(), r.cpu.Seconds())
+func (rep *report) print(r result) {
+	if r.outcome == failed || rep.verbose {
+		fmt.Fprintf(rep.out, "%s %v %.2fs, CPU %.2fs\n", r.outcome, r.job, r.elapsed.Seconds(), r.cpu.Seconds())
 	}
 	if r.outcome == failed {
-		fmt.Fprintln(p.out, strings.ReplaceAll(statusLines.ReplaceAllString(r.output, ""), marker, ""))
+		fmt.Fprintln(rep.out, strings.ReplaceAll(statusLines.ReplaceAllString(r.output, ""), marker, ""))
 	}
 }
 
 // rerunnable returns the failed jobs, unless there are more than limit or one of them crashed.
-func (p *report) rerunnable(limit int) (jobs []job) {
-	if len(p.failures) > limit || slices.ContainsFunc(p.failures, result.crashed) {
+func (rep *report) rerunnable(limit int) (jobs []job) {
+	if len(rep.failures) > limit || slices.ContainsFunc(rep.failures, result.crashed) {
 		return nil
 	}
-	for _, r := range p.failures {
+	for _, r := range rep.failures {
 		jobs = append(jobs, r.job)
 	}
 	return jobs
 }
 
-func (p *report) addRerun(r result) {
-	p.print(r)
+func (rep *report) addRerun(r result) {
+	rep.print(r)
 	if r.outcome != passed {
 		return
 	}
-	p.failures = slices.DeleteFunc(p.failures, func(f result) bool { return f.job.String() == r.job.String() })
-	p.flaky = append(p.flaky, r.job)
-	p.countsFor(r.job)[failed]--
-	p.countsFor(r.job)[passed]++
+	rep.failures = slices.DeleteFunc(rep.failures, func(f result) bool { return f.job.String() == r.job.String() })
+	rep.flaky = append(rep.flaky, r.job)
+	rep.countsFor(r.job)[failed]--
+	rep.countsFor(r.job)[passed]++
 }
 
-func (p *report) finish() error {
+func (rep *report) finish() error {
 	total := map[outcome]int{}
-	for _, key := range slices.Sorted(maps.Keys(p.counts)) {
-		c, status := p.counts[key], "ok"
+	for _, key := range slices.Sorted(maps.Keys(rep.counts)) {
+		c, status := rep.counts[key], "ok"
 		if c[failed] > 0 {
 			status = "FAIL"
 		}
-		fmt.Fprintf(p.out, "%-4s %-44s %4d run, %d skipped\n", status, key, c[passed]+c[failed], c[skipped])
+		fmt.Fprintf(rep.out, "%-4s %-44s %4d run, %d skipped\n", status, key, c[passed]+c[failed], c[skipped])
 		for o, n := range c {
 			total[o] += n
 		}
 	}
-	slices.Sort(p.untested)
-	for _, line := range p.untested {
-		fmt.Fprintln(p.out, line)
+	slices.Sort(rep.untested)
+	for _, line := range rep.untested {
+		fmt.Fprintln(rep.out, line)
 	}
-	for _, j := range p.flaky {
-		fmt.Fprintf(p.out, "FLAKY %v: failed, then passed alone\n", j)
+	for _, j := range rep.flaky {
+		fmt.Fprintf(rep.out, "FLAKY %v: failed, then passed alone\n", j)
 	}
-	for _, r := range p.failures {
-		fmt.Fprintf(p.out, "FAIL %v\n", r.job)
+	for _, r := range rep.failures {
+		fmt.Fprintf(rep.out, "FAIL %v\n", r.job)
 	}
-	fmt.Fprintf(p.out, "the tests took %v\n%d passed, %d failed, %d skipped\n", time.Since(p.startedAt).Round(time.Second), total[passed], total[failed], total[skipped])
+	fmt.Fprintf(rep.out, "the tests took %v\n%d passed, %d failed, %d skipped\n", time.Since(rep.startedAt).Round(time.Second), total[passed], total[failed], total[skipped])
 	if total[failed] > 0 {
 		return errors.New("tests failed")
 	}

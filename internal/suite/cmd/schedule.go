@@ -51,7 +51,7 @@ func runnableThreads() int {
 	if len(fields) < 4 {
 		return 0
 	}
-	now, _, _ := strings.Cut(fields[3], "/")
-	n, _ := strconv.Atoi(now)
+	runnable, _, _ := strings.Cut(fields[3], "/")
+	n, _ := strconv.Atoi(runnable)
 	return n
 }
