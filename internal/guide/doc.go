@@ -1,4 +1,4 @@
-// Package guide tests the failure scenarios that guides to Redis with a virtual address describe,
-// on two nodes with a witness and on three nodes. Each node is a network namespace that runs Redis,
-// Sentinel and holdfast with the example files in deploy. The tests need Linux, root and ip(8).
+// Package guide tests the example deployments in deploy, two nodes with a witness and three nodes,
+// against the failure scenarios of common guides to Redis with a virtual address. Each node is a
+// network namespace that runs Redis, Sentinel and holdfast. The tests need Linux, root and ip(8).
 package guide

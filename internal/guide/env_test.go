@@ -60,8 +60,8 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 	env.must(err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	env.must(os.Chmod(dir, 0o755))
-	// Copy it in a separate process: a concurrent fork of this one could keep the file open for
-	// writing.
+	// Copy the binary in a separate process. If this process wrote it, a concurrent fork could
+	// inherit the open file, and executing it would fail with ETXTBSY.
 	env.binary = filepath.Join(dir, "holdfast")
 	env.must(exec.Command("install", "-m", "755", rig.Binary(t), env.binary).Run())
 	for _, h := range env.lan.Nodes {
@@ -148,7 +148,8 @@ func (env *testEnv) awaitMaster(candidates ...*machine) (master *machine) {
 }
 
 // checkAddressMoves checks how often the address has moved since the given time. It also checks
-// that two machines had it for at most a second, the granularity of the kernel's address lifetimes.
+// that two machines owned it simultaneously for at most a second, the granularity of the kernel's
+// address lifetimes.
 func (env *testEnv) checkAddressMoves(since time.Time, want int) {
 	env.Helper()
 	if n := env.owners.Moves(since); n != want {

@@ -147,7 +147,7 @@ func (m *machine) isolate() { m.env.Helper(); m.Partition(m.env); m.isolated = t
 // rejoin undoes isolate.
 func (m *machine) rejoin() { m.env.Helper(); m.Heal(m.env); m.isolated = false }
 
-// do sends one command to a local server of the machine.
+// do sends one command to the Redis or Sentinel on this port of the machine.
 func (m *machine) do(port int, password string, command ...any) *redis.Cmd {
 	c := redis.NewClient(&redis.Options{
 		Addr: net.JoinHostPort(m.Addr.String(), fmt.Sprint(port)), Dialer: m.DialContext, Password: password, Protocol: 2,

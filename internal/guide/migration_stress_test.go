@@ -77,9 +77,9 @@ func TestMigrationRoundTrips(t *testing.T) {
 	}
 }
 
-// The target node is killed during a migration, a little later in each round. Each client either
-// continues or is disconnected, and none skips or repeats a number. The address soon returns to the
-// source node.
+// The target node's holdfast is killed during a migration, a little later in each round. Each
+// client either continues or is disconnected; no command is executed twice and no reply is lost.
+// The source node soon owns the address again.
 func TestTargetKilledDuringMigration(t *testing.T) {
 	const maxMigrationTime = 150 * time.Millisecond
 	env, n1, n2 := deployWithMigration(t)

@@ -316,7 +316,7 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 		{"no reply to the greeting", []string{"hang"}},
 		{"disconnects immediately", nil},
 		{"refuses", []string{refusal}},
-		{"no reply to the clients", []string{ready, "hang"}},
+		{"no reply to the client snapshots", []string{ready, "hang"}},
 		{"disconnects before accepting the clients", []string{ready}},
 		{"cannot restore the clients", []string{ready, refusal}},
 		{"cannot own the address", []string{ready, `{}`, refusal}},
@@ -331,8 +331,8 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 		t.Errorf("two nodes owned the address for %v", overlap)
 	}
 
-	// The target disappears after it is told to resume the clients. It may have done so, so the
-	// source must not keep serving them.
+	// The target disappears after it is told to resume the clients. It may have resumed them, so
+	// the source must close its copies of the connections.
 	env.await("the target is told to resume the clients", func() error { // retried: the node may be too busy to answer in time
 		n2.startFakePeer(ready, `{}`)
 		out, err := n1.runYield()

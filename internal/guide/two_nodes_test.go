@@ -27,8 +27,8 @@ func deployTwoNodes(t *testing.T) (env *testEnv, n1, n2 *machine) {
 	return env, env.machines[0], env.machines[1]
 }
 
-// Case 1: holdfast and Redis on n1 die. The address and the master move to n2. n1 comes back as a
-// replica and takes neither back.
+// holdfast and Redis on n1 die. The address and the master move to n2. n1 comes back as a replica
+// and takes neither back.
 func TestProxyDiesWithRedis(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start := time.Now()
@@ -49,8 +49,8 @@ func TestProxyDiesWithRedis(t *testing.T) {
 	env.checkNoWritesLost(n2)
 }
 
-// Case 2: holdfast on n1 dies, but its Redis survives. The address moves to n2, which proxies to
-// the master on n1.
+// holdfast on n1 dies, but its Redis survives. The address moves to n2, which proxies to the master
+// on n1.
 func TestProxyDiesRedisLives(t *testing.T) {
 	env, n1, _ := deployTwoNodes(t)
 	start := time.Now()
@@ -93,7 +93,7 @@ func TestDeadUpstreamsAreDetected(t *testing.T) {
 	t.Logf("recovered after %v", time.Since(start))
 }
 
-// Case 3: Redis on n1 dies, but its holdfast survives. The address stays, the master moves, and the
+// Redis on n1 dies, but its holdfast survives. The address stays, the master moves, and the
 // application keeps its connection.
 func TestRedisDiesProxyLives(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
@@ -115,8 +115,8 @@ func TestRedisDiesProxyLives(t *testing.T) {
 	env.checkNoWritesLost(n2)
 }
 
-// Case 4: nothing fails. The operator switches the master over, which applications do not notice,
-// and then stops holdfast on n1, which makes each of them reconnect once.
+// The operator switches the master over, which the application does not notice, and then stops
+// holdfast on n1, which makes the application reconnect once.
 func TestPlannedSwitchoverAndShutdown(t *testing.T) {
 	env, n1, n2 := deployTwoNodes(t)
 	start, connections := time.Now(), env.app.connectionCount()
@@ -236,7 +236,7 @@ func TestVirtualAddressTroubles(t *testing.T) {
 	n2.awaitTrouble("vip-fault", "eth0")
 	n2.LinkUp(t)
 
-	// The witness runs a forgotten keepalived.
+	// The witness runs a leftover keepalived with the same router id, whose adverts n1 rejects.
 	witness := env.machines[2]
 	witness.StartKeepalived(t, lan.KeepalivedConfig{
 		RouterID: 51, Priority: 50, AdvertInterval: time.Second, Version: 2, Source: witness.Addr,

@@ -88,7 +88,8 @@ func descendants(parent int) (pids []int) {
 	return pids
 }
 
-// AwaitOutput waits until the process has printed a line that contains text, and returns that line.
+// AwaitOutput waits up to 20 s until the process has printed a line that contains text, and returns
+// that line.
 func (p *Process) AwaitOutput(tb testing.TB, text string) string {
 	tb.Helper()
 	deadline := time.After(20 * time.Second)

@@ -30,8 +30,8 @@ type Cluster struct {
 }
 
 // Start starts a cluster. It returns when the replicas are in sync and every Sentinel has
-// discovered all replicas and all other Sentinels. If ctx has no deadline, Start times out after 60
-// s. The caller must Stop the cluster.
+// discovered all replicas and all other Sentinels. If ctx has no deadline, Start times out after a
+// minute. The caller must Stop the cluster.
 //
 // If the master dies within a second of the start, the Sentinels may notice up to a second late,
 // because they do not retry a connection that is so new.

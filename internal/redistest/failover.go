@@ -9,8 +9,9 @@ import (
 	"sync"
 )
 
-// Master returns the data node that a majority of all Sentinels, including dead ones, reports as
-// the master. Without Sentinels, it returns the only node whose role is master.
+// Master returns the data node that a majority of the Sentinels reports as the master. Dead
+// Sentinels count toward the total. Without Sentinels, it returns the only node whose role is
+// master.
 func (c *Cluster) Master(ctx context.Context) (*Node, error) {
 	if len(c.Sentinels) == 0 {
 		return c.masterByRole(ctx)

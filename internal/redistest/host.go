@@ -55,7 +55,7 @@ func saveNamespace() (restore func() error, err error) {
 }
 
 // InNamespace runs f on a thread inside the namespace. Sockets and processes that f creates stay in
-// the namespace. Goroutines that f starts do not run in it.
+// the namespace, but goroutines that f starts run outside it.
 func (h *Host) InNamespace(f func() error) error {
 	if h == nil {
 		return f()

@@ -113,7 +113,7 @@ func isLogger(x ast.Expr) bool {
 	return fmt.Sprint(x) == "log"
 }
 
-// addFromAssignments records the levels and keys from all assignments to the variable that holds
+// addFromAssignments records the levels and keys from all assignments to the variable that stores
 // the event.
 func (e *logEvent) addFromAssignments(f *ast.FuncDecl, variable string) {
 	ast.Inspect(f.Body, func(n ast.Node) bool {

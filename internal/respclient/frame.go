@@ -98,8 +98,8 @@ func Fill(r io.Reader, in *[]byte) error {
 	return err
 }
 
-// ReadFrame cuts the next frame off in, and fills in from r as needed. After an error,
-// in holds the incomplete frame, and the call can be repeated.
+// ReadFrame removes the next frame from the buffer in and returns it, reading from r as needed.
+// After an error, the incomplete frame stays in the buffer, and the call can be repeated.
 func ReadFrame(r io.Reader, in *[]byte) (string, error) {
 	var f Framer
 	for {

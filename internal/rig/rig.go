@@ -72,13 +72,13 @@ func FreeAddrs(host *redistest.Host, addrs ...*string) error {
 
 // Options describe how to run the holdfast binary.
 type Options struct {
-	Binary     string          // path of the binary; New defaults to the function Binary
+	Binary     string          // path of the binary; if empty, New calls Binary
 	Config     string          // YAML
 	ConfigFile string          // an existing configuration file, instead of Config; requires HealthAddr
 	HealthAddr string          // the configured health.address; if empty, a free one is added to Config
 	Env        []string        // added to the environment of this process
 	Host       *redistest.Host // network namespace; nil: that of this process
-	Log        io.Writer       // receives the output; nil: captured for the method Log
+	Log        io.Writer       // receives the output; if nil, it is captured for Process.Log
 	Prepare    func(*exec.Cmd) // if set, changes the command before it is started
 }
 
@@ -204,8 +204,9 @@ func (h *Holdfast) AwaitReady(ctx context.Context) error {
 	})
 }
 
-// Successors returns the running processes that reloads have started. They are found by
-// the configuration file, because they outlive a first process that is killed.
+// Successors returns the pids of the running processes that reloads have started. It searches
+// command lines for the configuration file, because successors are orphaned if the first process is
+// killed.
 func (h *Holdfast) Successors() (pids []int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range files {

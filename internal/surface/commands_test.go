@@ -44,9 +44,9 @@ func (bin binary) run(t *testing.T, args ...string) (code int, stdout string) {
 	return cmd.ProcessState.ExitCode(), string(out)
 }
 
-// listCommands lists the subcommands and their flags. One exists if holdfast accepts it when
-// followed by -h. Candidates come from the help text and from known, because the help may omit
-// deprecated ones.
+// listCommands lists the subcommands and their flags. A subcommand or flag exists if holdfast
+// accepts it when followed by -h. Candidates come from the help text and from known, because the
+// help may omit deprecated ones.
 func listCommands(t *testing.T, f facts, src *source, bin binary, known map[string][]string) {
 	_, help := bin.run(t, "help")
 	names := slices.AppendSeq(regexp.MustCompile(`[a-z][a-z-]+`).FindAllString(help, -1), maps.Keys(known))

@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// listConfig lists configuration keys and environment variables.
+// listConfig lists configuration keys and environment variables. probe is the path of the helper in
+// ./probe, built against the tree that is being listed.
 func listConfig(t *testing.T, f facts, src *source, probe string) {
 	cmd := exec.Command(probe, append([]string{"config"}, src.candidates("config", `^([a-z][a-z_-]*|HOLDFAST_[A-Z_]+)$`)...)...)
 	cmd.Dir = t.TempDir()

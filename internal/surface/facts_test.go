@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// facts is a set of lines.
+// facts is a set of listing lines, each describing one item of the public interface; see doc.go.
 type facts map[string]bool
 
 func (f facts) add(format string, args ...any) { f[fmt.Sprintf(format, args...)] = true }

@@ -28,7 +28,7 @@ func TestReloadToReleaseAndBack(t *testing.T) {
 	scenarios := append(d.statefulScenarios(), d.upstreamBoundScenarios()...)
 	stop := d.startLoad()
 
-	// Several reloads in a row check that each build passes on what it has received.
+	// Consecutive reloads check that each build hands over the state that it inherited.
 	for _, round := range [][]binary{{release}, {tree}, {release, tree, release}, {tree, release, tree}} {
 		var checks []func()
 		for _, setUp := range scenarios {
@@ -201,7 +201,8 @@ func (d *deployment) checkRunning(s health.Status, want binary) {
 	}
 }
 
-// stop checks that the first process can stop successors of the other build.
+// stop stops holdfast and checks that the first process also stops its successors, which may run
+// the other build.
 func (d *deployment) stop() {
 	d.t.Helper()
 	must(d.t, d.holdfast.Stop())

@@ -22,8 +22,8 @@ import (
 // Release is the commit that defines version 1 of the handover format.
 const Release = "8f31a87"
 
-// Golden runs a subtest for each value that Release wrote to the calling package's testdata.
-// Each value needs a sample of the same name, and each sample a value.
+// Golden runs test as a subtest for each named value in testdata/<Release>/<file>, which that
+// release encoded. Each value must have a sample of the same name, and each sample a value.
 func Golden[S any](t *testing.T, file string, samples map[string]S, test func(t *testing.T, sample S, golden []byte)) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", Release, file))

@@ -24,14 +24,14 @@ func TestOutcomes(t *testing.T) {
 		wantOK     bool
 		wantOutput []string
 	}{
-		"pass and skip":      {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
-		"failures":           {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
-		"basic has no rerun": {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
-		"no match":           {basicPlan, "Nothing", false, nil},
-		"rerun is reported":  {repeating, "FailsOnce|FullOnly", true, []string{"FLAKY", "2 passed, 0 failed, 0 skipped"}},
-		"timing runs alone":  {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
-		"too many to rerun":  {repeating, "FailsOnce|Fails$", false, []string{"0 passed, 2 failed"}},
-		"panic is final":     {repeating, "PanicsOnce", false, []string{"0 passed, 1 failed"}},
+		"pass and skip":                           {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
+		"failures":                                {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
+		"basic suite does not rerun":              {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
+		"no match":                                {basicPlan, "Nothing", false, nil},
+		"rerun is reported":                       {repeating, "FailsOnce|FullOnly", true, []string{"FLAKY", "2 passed, 0 failed, 0 skipped"}},
+		"timing runs alone":                       {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
+		"too many to rerun":                       {repeating, "FailsOnce|Fails$", false, []string{"0 passed, 2 failed"}},
+		"panic is not rerun":                      {repeating, "PanicsOnce", false, []string{"0 passed, 1 failed"}},
 		"repeats only tests that use the setting": {repeating, "Uses", false, []string{"TestUsesMode [other]", "3 passed, 1 failed"}},
 	} {
 		t.Run(name, func(t *testing.T) {

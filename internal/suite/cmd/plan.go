@@ -13,7 +13,8 @@ type variant struct {
 	race bool
 	env  []string
 
-	// A repeat variant runs the tests in packages that used setting in their first run.
+	// For repeats only: a test is repeated if it belongs to one of these packages and used this
+	// setting in its first run.
 	setting  suite.Setting
 	packages []string
 }
