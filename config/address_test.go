@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestTemplates(t *testing.T) {
+func TestAddressTemplatesAreExpanded(t *testing.T) {
 	loopback := loopbackInterface(t)
 	template := `{{ GetAllInterfaces | include "name" "` + loopback + `" | include "type" "IPv4" | attr "address" }}`
 	text := "sentinel: {addresses: ['" + template + ":26379']}\n" +
@@ -48,7 +48,7 @@ func loopbackInterface(t *testing.T) string {
 }
 
 // An unset variable leaves an empty name, which go-sockaddr matches with any interface.
-func TestEmptyNameInTemplate(t *testing.T) {
+func TestTemplateRejectsEmptyName(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
 		if got, err := expandAddress(address); err == nil {
 			t.Errorf("expandAddress(%s) = %s, want an error", address, got)
@@ -57,7 +57,7 @@ func TestEmptyNameInTemplate(t *testing.T) {
 }
 
 // An empty name is rejected no matter how it is passed to the selecting function.
-func TestEmptyNameInAnyTemplateExpression(t *testing.T) {
+func TestTemplateRejectsEmptyNameInAnyExpression(t *testing.T) {
 	for _, text := range []string{
 		`{{ GetInterfaceIPs "" }}`,
 		`{{ "" | GetInterfaceIP }}`,
@@ -89,7 +89,7 @@ func TestTemplateAllowsOtherEmptyStrings(t *testing.T) {
 	}
 }
 
-func TestDollarIsNotExpanded(t *testing.T) {
+func TestBareVariableAndListenerPasswordAreNotExpanded(t *testing.T) {
 	t.Setenv("HOME", "here")
 	config, err := Parse([]byte("sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: $HOME, password: 'a${HOME}'}]\n"), nil)
 	if err != nil {
@@ -100,7 +100,7 @@ func TestDollarIsNotExpanded(t *testing.T) {
 	}
 }
 
-func TestParseAddress(t *testing.T) {
+func TestParseAddressNormalizesOrRejects(t *testing.T) {
 	for address, want := range map[string]endpoint{
 		":6379":                       {"", 6379},
 		"0.0.0.0:0":                   {"0.0.0.0", 0},

@@ -7,7 +7,7 @@ import (
 )
 
 // Both bounds of each range are accepted, and the values just outside are rejected.
-func TestRanges(t *testing.T) {
+func TestRangeBoundsAreInclusive(t *testing.T) {
 	for _, c := range []struct{ section, key, below, lowest, highest, above string }{
 		{"sentinel", "poll_interval", "99ms", "100ms", "1m", "60001ms"},
 		{"sentinel", "timeout", "49ms", "50ms", "1m", "60001ms"},

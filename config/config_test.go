@@ -125,7 +125,7 @@ func TestExampleListsEveryVariable(t *testing.T) {
 }
 
 // The output of String can be parsed again.
-func TestStringRoundTrip(t *testing.T) {
+func TestConfigStringRoundTrips(t *testing.T) {
 	config, err := Parse(readExample(t), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -139,7 +139,7 @@ func TestStringRoundTrip(t *testing.T) {
 	}
 }
 
-func TestParseAllKeys(t *testing.T) {
+func TestParseDecodesEverySection(t *testing.T) {
 	config, err := Parse([]byte(`
 sentinel:
   addresses: [s1:26379, "[::1]:26380"]
@@ -248,7 +248,7 @@ func TestNullKeepsDefault(t *testing.T) {
 	}
 }
 
-func TestAlias(t *testing.T) {
+func TestYAMLAliasResolvesToAnchor(t *testing.T) {
 	config, err := Parse([]byte("sentinel: {addresses: [s1:26379], password: &p x}\nlisteners: [{address: ':1', master: m, password: *p}]\n"), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -259,7 +259,7 @@ func TestAlias(t *testing.T) {
 }
 
 // Without a limit, a small file with aliases could expand to exhaust memory.
-func TestAliasesAreBounded(t *testing.T) {
+func TestYAMLAliasExpansionIsBounded(t *testing.T) {
 	suite.BasicOnly(t)
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
 		_, err := Parse([]byte("vip:\n- &v "+value+"\n"+strings.Repeat("- *v\n", 10000)), nil)
@@ -269,30 +269,30 @@ func TestAliasesAreBounded(t *testing.T) {
 	}
 }
 
-func TestLogins(t *testing.T) {
+func TestListenerLoginOverridesTopLevelLogin(t *testing.T) {
 	global, override := Login{Password: "ours"}, Login{Username: "app", Password: "own"}
 	listeners := []Listener{{Master: "a"}, {Master: "a", Redis: override}, {Master: "b", Redis: override}, {Master: "b"}}
 	for _, c := range []struct {
-		top         Login
+		topLevel    Login
 		perListener []Login
 		want        map[string]Login
 	}{
 		{Login{}, []Login{{}, override, override, {}}, map[string]Login{"a": override, "b": override}},
 		{global, []Login{global, override, override, global}, map[string]Login{"a": global, "b": override}},
 	} {
-		config := Config{Redis: Redis{Login: c.top}, Listeners: listeners}
+		config := Config{Redis: Redis{Login: c.topLevel}, Listeners: listeners}
 		for i, l := range listeners {
 			if got := config.LoginFor(l); got != c.perListener[i] {
-				t.Errorf("listener %d with top-level login %#v: LoginFor = %#v", i, c.top, got)
+				t.Errorf("listener %d with top-level login %#v: LoginFor = %#v", i, c.topLevel, got)
 			}
 		}
 		if got := config.Masters(); !maps.Equal(got, c.want) {
-			t.Errorf("top-level login %#v: Masters = %#v", c.top, got)
+			t.Errorf("top-level login %#v: Masters = %#v", c.topLevel, got)
 		}
 	}
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadReadsFileAndEnvironment(t *testing.T) {
 	if _, err := Load(filepath.Join(t.TempDir(), "absent.yaml")); err == nil || !strings.Contains(err.Error(), "absent.yaml: no such file") {
 		t.Errorf("Load of a missing file: error = %v", err)
 	}

@@ -27,7 +27,7 @@ func newServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {
 	return config.ServerTLS{CertFile: ca.File("own.pem"), KeyFile: ca.File("own.key")}, ca.File("ca.pem")
 }
 
-func TestDeprecatedServerTLSMethods(t *testing.T) {
+func TestDeprecatedServerTLSMethodsStillWork(t *testing.T) {
 	s, caFile := newServerTLS(t)
 	if pool, err := s.ClientCAs(); pool != nil || err != nil {
 		t.Errorf("without client_ca_file: %v, %v", pool, err)
@@ -56,7 +56,7 @@ func TestDeprecatedServerTLSMethods(t *testing.T) {
 	}
 }
 
-func TestDeprecatedLogKey(t *testing.T) {
+func TestDeprecatedLogKeyWhyDuplicatesReason(t *testing.T) {
 	s, _ := newServerTLS(t)
 	keys, err := s.Keys()
 	if err == nil {

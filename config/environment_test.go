@@ -11,7 +11,7 @@ type env map[string]string
 
 func (e env) get(name string) string { return e[name] }
 
-func TestEnvironmentWithoutFile(t *testing.T) {
+func TestEnvironmentSufficesWithoutFile(t *testing.T) {
 	config, err := Parse(nil, env{
 		"HOLDFAST_SENTINELS": "s1:26379, s2:26379",
 		"HOLDFAST_MASTER":    "mymaster",
@@ -28,7 +28,7 @@ func TestEnvironmentWithoutFile(t *testing.T) {
 	}
 }
 
-func TestEnvironmentAllVariables(t *testing.T) {
+func TestEnvironmentVariablesSetTheirKeys(t *testing.T) {
 	full := env{
 		"HOLDFAST_SENTINELS":         "s1:26379",
 		"HOLDFAST_SENTINEL_USERNAME": "watcher",
@@ -59,7 +59,7 @@ func TestEnvironmentAllVariables(t *testing.T) {
 	}
 }
 
-func TestEnvironmentPasswordFiles(t *testing.T) {
+func TestPasswordFilesFromEnvironmentAreRead(t *testing.T) {
 	config, err := Parse(nil, env{
 		"HOLDFAST_SENTINELS":              "s1:26379",
 		"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/secret",
@@ -92,7 +92,7 @@ func TestEnvironmentSupplementsFile(t *testing.T) {
 	}
 }
 
-func TestEnvironmentErrors(t *testing.T) {
+func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 	const sentinels, listeners = "sentinel:\n  addresses: [s1:26379]\n", "listeners:\n  - {address: ':6379', master: m}\n"
 	for _, c := range []struct {
 		name, file string

@@ -19,11 +19,11 @@ func TestListenerOverridesMaxWait(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%q: %v", setting, err)
 		}
-		printed, err := Parse([]byte(c.String()), nil)
+		reparsed, err := Parse([]byte(c.String()), nil)
 		if err != nil {
 			t.Fatalf("%q, after round trip: %v", setting, err)
 		}
-		for _, c := range []*Config{c, printed} {
+		for _, c := range []*Config{c, reparsed} {
 			if got := c.HoldFor(c.Listeners[0]).Wait(time.Second); got != want {
 				t.Errorf("%q: Wait = %v, want %v", setting, got, want)
 			}

@@ -120,7 +120,7 @@ hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 	"unknown_key_dotted":  `"log.level": unknown key; valid keys here: sentinel, redis, listeners, hold, failover, limits, drain, handover, health, vip, log (line 4)`,
 }
 
-func TestBadFiles(t *testing.T) {
+func TestInvalidFilesGiveExactErrors(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) != len(badFileErrors) {
 		t.Fatalf("%d files, %d expectations, %v", len(files), len(badFileErrors), err)

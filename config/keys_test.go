@@ -28,9 +28,9 @@ type keysFixture struct {
 
 func newKeysFixture(t *testing.T) keysFixture {
 	t.Parallel() // these tests mostly wait for the poll interval
-	a, err := pki.New(t.TempDir(), "ca")
+	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
-		err = a.Issue("own")
+		err = ca.Issue("own")
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -39,11 +39,11 @@ func newKeysFixture(t *testing.T) keysFixture {
 sentinel: {addresses: [127.0.0.1:1]}
 listeners: [{address: 127.0.0.1:0, master: m}]
 redis: {tls: {enabled: true, ca_file: %s, cert_file: %s, key_file: %s}}
-`, a.File("ca.pem"), a.File("own.pem"), a.File("own.key")), nil)
+`, ca.File("ca.pem"), ca.File("own.pem"), ca.File("own.key")), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := keysFixture{t, a, cfg.Redis.TLS}
+	f := keysFixture{t, ca, cfg.Redis.TLS}
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
 	running.Go(func() { f.tls.Keys().Follow(ctx, zerolog.Nop()) })
@@ -68,8 +68,8 @@ func (f keysFixture) eventually(what string, cond func() bool) {
 	f.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	for end := time.Now().Add(20 * time.Second); !cond(); <-tick.C {
-		if time.Now().After(end) {
+	for deadline := time.Now().Add(20 * time.Second); !cond(); <-tick.C {
+		if time.Now().After(deadline) {
 			f.Fatal("timed out waiting for ", what)
 		}
 	}
@@ -81,7 +81,7 @@ func (f keysFixture) keysError() string { return f.tls.Keys().Current().Fault }
 func TestClientCertificateIsReloaded(t *testing.T) {
 	f := newKeysFixture(t)
 	first := f.presentedSerial()
-	old, err := os.ReadFile(f.File("own.key"))
+	oldKey, err := os.ReadFile(f.File("own.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,7 +90,7 @@ func TestClientCertificateIsReloaded(t *testing.T) {
 	}
 	f.eventually("the new certificate", func() bool { return f.presentedSerial() != first })
 	second := f.presentedSerial()
-	if err := os.WriteFile(f.File("own.key"), old, 0o600); err != nil {
+	if err := os.WriteFile(f.File("own.key"), oldKey, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f.eventually("the key mismatch error", func() bool { return strings.Contains(f.keysError(), "private key does not match") })
@@ -106,14 +106,14 @@ func TestClientCertificateIsReloaded(t *testing.T) {
 
 func TestCAFileIsReloaded(t *testing.T) {
 	f := newKeysFixture(t)
-	other, err := pki.New(t.TempDir(), "other")
+	otherCA, err := pki.New(t.TempDir(), "other")
 	if err == nil {
-		err = other.Issue("node")
+		err = otherCA.Issue("node")
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := tls.LoadX509KeyPair(other.File("node.pem"), other.File("node.key"))
+	pair, err := tls.LoadX509KeyPair(otherCA.File("node.pem"), otherCA.File("node.key"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -124,7 +124,7 @@ func TestCAFileIsReloaded(t *testing.T) {
 	if trusted() {
 		t.Fatal("a certificate from another CA is trusted before the CA file changed")
 	}
-	text, err := os.ReadFile(other.File("other.pem"))
+	text, err := os.ReadFile(otherCA.File("other.pem"))
 	if err == nil {
 		err = os.WriteFile(f.File("ca.pem"), text, 0o600)
 	}
@@ -135,7 +135,7 @@ func TestCAFileIsReloaded(t *testing.T) {
 }
 
 // A stalled read blocks only the reading goroutine, and the error clears when the read completes.
-func TestStalledTLSFileRead(t *testing.T) {
+func TestStalledTLSFileReadKeepsCertificate(t *testing.T) {
 	f := newKeysFixture(t)
 	first, path := f.presentedSerial(), f.File("own.pem")
 	text, err := os.ReadFile(path)
@@ -164,15 +164,15 @@ func TestStalledTLSFileRead(t *testing.T) {
 }
 
 // An expired certificate is logged at startup but still used.
-func TestExpiredCertificate(t *testing.T) {
-	a, err := pki.New(t.TempDir(), "ca")
+func TestExpiredCertificateIsLoggedButUsed(t *testing.T) {
+	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {
-		err = a.IssueUntil("server", time.Now().Add(-time.Minute))
+		err = ca.IssueUntil("server", time.Now().Add(-time.Minute))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	keys, err := config.ServerTLS{CertFile: a.File("server.pem"), KeyFile: a.File("server.key")}.Keys()
+	keys, err := config.ServerTLS{CertFile: ca.File("server.pem"), KeyFile: ca.File("server.key")}.Keys()
 	if err != nil || keys.Current().Certificate == nil {
 		t.Fatal(err)
 	}

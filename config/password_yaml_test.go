@@ -49,17 +49,17 @@ func TestMisparsedPasswordsAreRejected(t *testing.T) {
 	}
 }
 
-func TestPasswordWarnings(t *testing.T) {
-	const none = "listeners[0].password: has no value, so this listener has no password of its own; set one, or remove the key (line 5)"
+func TestSuspiciousPasswordsProduceWarnings(t *testing.T) {
+	const noValueWarning = "listeners[0].password: has no value, so this listener has no password of its own; set one, or remove the key (line 5)"
 	for _, c := range []struct{ text, password, warning string }{
-		{"password:", "", none},
-		{`password: ""`, "", none},
-		{"password: null", "", none},
-		{"password: ~ #comment", "", none},
-		{"password: # a comment", "", none},
-		{"password: ## a comment", "", none},
-		{"password:\n    #trust: true", "", none},
-		{"password: |", "", none},
+		{"password:", "", noValueWarning},
+		{`password: ""`, "", noValueWarning},
+		{"password: null", "", noValueWarning},
+		{"password: ~ #comment", "", noValueWarning},
+		{"password: # a comment", "", noValueWarning},
+		{"password: ## a comment", "", noValueWarning},
+		{"password:\n    #trust: true", "", noValueWarning},
+		{"password: |", "", noValueWarning},
 		{"password_file:", "", "listeners[0].password_file: has no value"},
 		{"password: abc #def", "abc", "ends before the #"},
 		{"password: &abc def", "def", "begins with &"},
@@ -89,7 +89,7 @@ func TestPasswordWarnings(t *testing.T) {
 	}
 }
 
-func TestEmptyPasswordVariable(t *testing.T) {
+func TestEmptyPasswordVariableProducesWarning(t *testing.T) {
 	t.Setenv("HOLDFAST_SENTINELS", "s1:26379")
 	t.Setenv("HOLDFAST_MASTER", "m")
 	for value, warnings := range map[string]int{"": 1, "set": 0} {

@@ -9,7 +9,7 @@ func mustParsePattern(text string) (p AddressPattern) {
 	return p
 }
 
-func TestAddressPatternMatches(t *testing.T) {
+func TestAddressPatternMatchesNetworkHostOrPort(t *testing.T) {
 	for _, c := range []struct {
 		pattern, address string
 		want             bool
@@ -29,7 +29,7 @@ func TestAddressPatternMatches(t *testing.T) {
 	}
 }
 
-func TestLag(t *testing.T) {
+func TestLagParsesAndAppliesLimits(t *testing.T) {
 	for text, want := range map[string]Lag{"0": {}, "10MB": {Bytes: 1e7}, "5s": {Time: 5e9}, "10MB, 5s": {1e7, 5e9}} {
 		var l Lag
 		if err := l.UnmarshalText([]byte(text)); err != nil || l != want || l.String() != text {

@@ -2,7 +2,7 @@ package config
 
 import "testing"
 
-func TestReplicas(t *testing.T) {
+func TestReplicasParsesAndFormats(t *testing.T) {
 	for text, want := range map[string]Replicas{"master": AckMaster, "all": AckAll, "1": 1, "100": 100} {
 		var r Replicas
 		if err := r.UnmarshalText([]byte(text)); err != nil || r != want || r.String() != text {

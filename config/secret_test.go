@@ -14,7 +14,7 @@ import (
 	"gopkg.in/yaml.v3"
 )
 
-func TestPasswordFile(t *testing.T) {
+func TestPasswordFileDropsOnlyTrailingNewlines(t *testing.T) {
 	for content, want := range map[string]Secret{
 		"plain": "plain", "line\n": "line", "dos\r\n": "dos", "two\n\n": "two", " kept \t\n": " kept \t", "*&!#%\n": "*&!#%",
 	} {

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestDuration(t *testing.T) {
+func TestDurationParsesAndFormats(t *testing.T) {
 	for text, want := range map[string]struct {
 		value     time.Duration
 		formatted string
@@ -38,7 +38,7 @@ func TestDuration(t *testing.T) {
 	}
 }
 
-func TestSize(t *testing.T) {
+func TestSizeParsesAndFormats(t *testing.T) {
 	for text, want := range map[string]struct {
 		value     Size
 		formatted string
@@ -73,7 +73,7 @@ func TestSize(t *testing.T) {
 	}
 }
 
-func TestUnitsInJSON(t *testing.T) {
+func TestDurationAndSizeMarshalAsJSONStrings(t *testing.T) {
 	text, err := json.Marshal(struct {
 		D Duration
 		S Size

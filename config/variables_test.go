@@ -67,7 +67,7 @@ vip:
 
 const minimalConfig = "sentinel: {addresses: [s1:26379]}\nlisteners: [{address: ':1', master: m}]\n"
 
-func TestVariableErrors(t *testing.T) {
+func TestVariableErrorsAreReportedWithoutValues(t *testing.T) {
 	const unset = "the environment variable ABSENT is not set, or is empty"
 	for text, want := range map[string]string{
 		"redis:\n  username: u\n  password: ${ABSENT}": "redis.password: " + unset + " (line 5)",
@@ -92,7 +92,7 @@ func TestVariableErrors(t *testing.T) {
 	}
 }
 
-func TestLoadHealth(t *testing.T) {
+func TestLoadHealthIgnoresUnsetVariablesInOtherSections(t *testing.T) {
 	t.Setenv("TEST_PORT", "9")
 	for text, want := range map[string]string{
 		"redis: {username: u, password: '${TEST_ABSENT}'}\nhealth: {address: 'h:${TEST_PORT}'}": "h:9",

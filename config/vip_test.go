@@ -57,7 +57,7 @@ func TestExampleVIPIsValid(t *testing.T) {
 	}
 }
 
-func TestVIPValidation(t *testing.T) {
+func TestInvalidVIPSettingsAreRejected(t *testing.T) {
 	const valid = "name: a, interface: eth0, addresses: [10.0.0.100], router_id: 51"
 	const valid6 = "name: a, interface: eth0, addresses: [fe80::100], router_id: 51, version: 3"
 	for _, c := range []struct{ first, second, want string }{

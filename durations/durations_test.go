@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func TestQuantile(t *testing.T) {
+func TestQuantileInterpolatesWithinBucket(t *testing.T) {
 	var h Histogram
 	if got := h.Counts().Quantile(0.5); got != 0 {
 		t.Errorf("median of an empty histogram = %v, want 0", got)
@@ -27,7 +27,7 @@ func TestQuantile(t *testing.T) {
 	}
 }
 
-func TestSince(t *testing.T) {
+func TestSinceIsInverseOfMerge(t *testing.T) {
 	var all, one Counts
 	all.Add(250 * time.Millisecond) // exactly representable as a float
 	earlier := all

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 )
 
-func TestLine(t *testing.T) {
+func TestLineSanitizesAndTruncates(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                    "",
 		"ERR größer als 10 € 🙂":               "ERR größer als 10 € 🙂",
@@ -21,15 +21,15 @@ func TestLine(t *testing.T) {
 			t.Errorf("Line(%q) = %q, want %q", text, got, want)
 		}
 	}
-	for cut := range 5 {
-		long := Line(strings.Repeat("x", cut) + strings.Repeat("€", MaxLineBytes))
+	for padding := range 5 {
+		long := Line(strings.Repeat("x", padding) + strings.Repeat("€", MaxLineBytes))
 		if len(long) > MaxLineBytes+2 || !utf8.ValidString(long) || !strings.HasSuffix(long, " ...") {
 			t.Errorf("got %d bytes ending in %q, want valid UTF-8 truncated with an ellipsis", len(long), long[len(long)-10:])
 		}
 	}
 }
 
-func TestJSON(t *testing.T) {
+func TestJSONEscapesUnprintableCharacters(t *testing.T) {
 	input := "\x1b[2J\u009b31m\x7f\u202e € 🙂"
 	document, err := json.Marshal(map[string]string{"said": input})
 	if err != nil {

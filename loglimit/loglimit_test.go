@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestLimit(t *testing.T) {
+func TestLimitSuppressesAndCountsRepeatedEvents(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
 	var l Limit

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestArgs(t *testing.T) {
+func TestArgsParsesMultibulkAndInlineRequests(t *testing.T) {
 	for in, want := range map[string][]string{
 		"":                               nil,
 		"*0\r\n":                         nil,
@@ -51,7 +51,7 @@ func TestArgsDoNotOverlap(t *testing.T) {
 	}
 }
 
-func TestArgsAppends(t *testing.T) {
+func TestArgsAppendsToDestination(t *testing.T) {
 	dst := [][]byte{[]byte("x")}
 	if got := fmt.Sprintf("%q", Args(dst, []byte("PING\r\n"))); got != `["x" "PING"]` {
 		t.Error(got)
@@ -59,7 +59,7 @@ func TestArgsAppends(t *testing.T) {
 }
 
 // Copying escaped arguments uses memory proportional to the length of the line.
-func TestArgsCopiesNoMoreThanTheLine(t *testing.T) {
+func TestArgsMemoryIsProportionalToLineLength(t *testing.T) {
 	line := []byte(strings.Repeat(`"\n" `, maxInline/5) + "\r\n")
 	if got := len(Args(nil, line)); got != maxInline/5 {
 		t.Fatal(got)
@@ -73,7 +73,7 @@ func TestArgsCopiesNoMoreThanTheLine(t *testing.T) {
 	}
 }
 
-func TestName(t *testing.T) {
+func TestNameReturnsFirstArgumentOnceComplete(t *testing.T) {
 	const none = "<nil>"
 	for in, want := range map[string]string{
 		"":                               none,
@@ -114,7 +114,7 @@ func TestName(t *testing.T) {
 	}
 }
 
-func TestAppendRequest(t *testing.T) {
+func TestAppendRequestRoundTrips(t *testing.T) {
 	for _, words := range [][]string{{"PING"}, {"SET", "", "\r\n"}, {"GET", strings.Repeat("k", 1000)}} {
 		frame := AppendRequest([]byte("before"), words...)[len("before"):]
 		var r Request

@@ -33,9 +33,9 @@ func bigMap(n int) []byte {
 func BenchmarkRequest(b *testing.B) {
 	set := fmt.Appendf(nil, "*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000001\r\n$64\r\n%064d\r\n", 0)
 	for _, c := range []struct {
-		name    string
-		p       []byte
-		request int
+		name         string
+		p            []byte
+		requestCount int
 	}{
 		{"GET", getRequest, 1},
 		{"SET64", set, 1},
@@ -54,7 +54,7 @@ func BenchmarkRequest(b *testing.B) {
 					p = p[n:]
 				}
 			}
-			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*c.request), "ns/request")
+			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*c.requestCount), "ns/request")
 		})
 	}
 }

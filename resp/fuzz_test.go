@@ -29,8 +29,8 @@ func FuzzRequestSplit(f *testing.F) {
 		r.Unauthenticated(unauthenticated)
 		want := scanRequests(t, r, p)
 		for _, pieces := range [][][]byte{splitInThree(p, a, b), chunks(p, 1)} {
-			if o := scanRequests(t, r, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, o, want)
+			if got := scanRequests(t, r, pieces...); !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, got, want)
 			}
 		}
 		Args(nil, p) // must not panic on any input
@@ -50,8 +50,8 @@ func FuzzReplySplit(f *testing.F) {
 	f.Fuzz(func(t *testing.T, p []byte, a, b uint16) {
 		want := scanReplies(t, p)
 		for _, pieces := range [][][]byte{splitInThree(p, a, b), chunks(p, 1)} {
-			if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, o, want)
+			if got := scanReplies(t, pieces...); !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q: got %+v, want %+v as for unsplit input", pieces, got, want)
 			}
 		}
 		for range Elements(p) { // must not panic on any input
@@ -158,47 +158,47 @@ func FuzzReplyRedcon(f *testing.F) {
 // valueGenerator builds a valid RESP3 value from arbitrary bytes.
 type valueGenerator struct{ input []byte }
 
-func (m *valueGenerator) next() int {
-	if len(m.input) == 0 {
+func (g *valueGenerator) next() int {
+	if len(g.input) == 0 {
 		return 0
 	}
-	c := m.input[0]
-	m.input = m.input[1:]
+	c := g.input[0]
+	g.input = g.input[1:]
 	return int(c)
 }
 
 // take consumes and returns up to n input bytes.
-func (m *valueGenerator) take(n int) []byte {
-	n = min(n, len(m.input))
-	p := m.input[:n]
-	m.input = m.input[n:]
+func (g *valueGenerator) take(n int) []byte {
+	n = min(n, len(g.input))
+	p := g.input[:n]
+	g.input = g.input[n:]
 	return p
 }
 
 // line returns input bytes that may contain CR or LF, but not both.
-func (m *valueGenerator) line() []byte {
-	size := m.next() % 40
-	replaced := "\r\n"[size%2 : size%2+1]
-	return bytes.TrimSuffix(bytes.ReplaceAll(m.take(size), []byte(replaced), nil), []byte("\r"))
+func (g *valueGenerator) line() []byte {
+	size := g.next() % 40
+	removed := "\r\n"[size%2 : size%2+1]
+	return bytes.TrimSuffix(bytes.ReplaceAll(g.take(size), []byte(removed), nil), []byte("\r"))
 }
 
 // value appends a value to p and returns its type byte.
-func (m *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
+func (g *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
 	const kinds = "+-:_#,($=!" + "*~>%|" + "NM"
-	kind = kinds[m.next()%len(kinds)]
+	kind = kinds[g.next()%len(kinds)]
 	switch class := typeClasses[kind]; {
 	case kind == 'N':
 		return append(p, "$-1\r\n"...), '$'
 	case kind == 'M':
 		return append(p, "*-1\r\n"...), '*'
 	case class == classLine:
-		return fmt.Appendf(p, "%c%s\r\n", kind, m.line()), kind
+		return fmt.Appendf(p, "%c%s\r\n", kind, g.line()), kind
 	case class == classBulk:
-		body := m.take(m.next() * m.next() % 5000)
+		body := g.take(g.next() * g.next() % 5000)
 		return fmt.Appendf(p, "%c%d\r\n%s\r\n", kind, len(body), body), kind
 	}
-	count := m.next() % 13
-	if depth == 0 || len(m.input) == 0 {
+	count := g.next() % 13
+	if depth == 0 || len(g.input) == 0 {
 		count = 0
 	}
 	p = fmt.Appendf(p, "%c%d\r\n", kind, count)
@@ -206,10 +206,10 @@ func (m *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
 		count *= 2
 	}
 	for range count {
-		p, _ = m.value(p, depth-1)
+		p, _ = g.value(p, depth-1)
 	}
 	if kind == '|' {
-		return m.value(p, depth)
+		return g.value(p, depth)
 	}
 	return p, kind
 }
@@ -220,8 +220,8 @@ func FuzzReplyValid(f *testing.F) {
 	f.Add([]byte("\x0e\x01\x00\x03abc\x00\x03abc\x0d\x02\x07\xff\x01abcdefghijk"), []byte("$"), uint16(3), uint16(4))
 	f.Add([]byte("\x0a\x0c\x0f\x10\x0f\x10\x0f\x10\x0a\x00\x0b\x00\x0c\x00"), []byte("x"), uint16(2), uint16(30))
 	f.Fuzz(func(t *testing.T, seed, tail []byte, a, b uint16) {
-		m := valueGenerator{seed}
-		value, kind := m.value(nil, 6)
+		g := valueGenerator{seed}
+		value, kind := g.value(nil, 6)
 		var r Reply
 		n, done, err := r.Scan(append(value[:len(value):len(value)], tail...))
 		if n != len(value) || !done || err != nil || r.Type() != kind {
@@ -229,8 +229,8 @@ func FuzzReplyValid(f *testing.F) {
 		}
 		want := scanResult{frames: []string{fmt.Sprintf("%c %q", kind, value)}}
 		for _, pieces := range [][][]byte{splitInThree(value, a, b), chunks(value, 1)} {
-			if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q: %+v", pieces, o)
+			if got := scanReplies(t, pieces...); !reflect.DeepEqual(got, want) {
+				t.Fatalf("%q: %+v", pieces, got)
 			}
 		}
 	})

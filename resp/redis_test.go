@@ -21,16 +21,16 @@ type testServer struct {
 }
 
 // forEachServer runs test against each available server.
-func forEachServer(t *testing.T, o redistest.Options, test func(*testing.T, testServer)) {
+func forEachServer(t *testing.T, opts redistest.Options, test func(*testing.T, testServer)) {
 	if testing.Short() {
 		t.Skip("starts servers")
 	}
-	for _, o.Server = range redistest.AvailableServers(t) {
-		t.Run(o.Server, func(t *testing.T) {
-			s := testServer{addr: redistest.New(t, o).Nodes[0].Addr}
-			_, crlf := s.countReplies(t, []byte("*1\r\n$4\r\nPINGxx"))
-			_, quotes := s.countReplies(t, []byte("ECHO \"a\"b\r\n"))
-			s.valkey, s.checksCRLF, s.laxQuotes = strings.HasPrefix(o.Server, "valkey"), crlf != "", quotes == ""
+	for _, opts.Server = range redistest.AvailableServers(t) {
+		t.Run(opts.Server, func(t *testing.T) {
+			s := testServer{addr: redistest.New(t, opts).Nodes[0].Addr}
+			_, crlfErr := s.countReplies(t, []byte("*1\r\n$4\r\nPINGxx"))
+			_, quotesErr := s.countReplies(t, []byte("ECHO \"a\"b\r\n"))
+			s.valkey, s.checksCRLF, s.laxQuotes = strings.HasPrefix(opts.Server, "valkey"), crlfErr != "", quotesErr == ""
 			test(t, s)
 		})
 	}
@@ -87,24 +87,24 @@ func (s testServer) countReplies(t *testing.T, in []byte) (answered int, protoco
 // same error in the input.
 func (s testServer) checkScannerAgrees(t *testing.T, r Request, in []byte) {
 	t.Helper()
-	o := scanRequests(t, r, in)
-	if o.err == errCRLF.Text() || o.err == errUnbalancedQuotes.Text() && s.laxQuotes {
+	result := scanRequests(t, r, in)
+	if result.err == errCRLF.Text() || result.err == errUnbalancedQuotes.Text() && s.laxQuotes {
 		return
 	}
 	want := 0
-	for _, e := range o.frames {
-		if !strings.Contains(e, "empty=true") {
+	for _, frame := range result.frames {
+		if !strings.Contains(frame, "empty=true") {
 			want++
 		}
 	}
-	if answered, err := s.countReplies(t, in); answered != want || err != o.err {
-		t.Errorf("%.200q: Redis sent %d replies and error %q; scanner found %d requests and error %q", in, answered, err, want, o.err)
+	if answered, err := s.countReplies(t, in); answered != want || err != result.err {
+		t.Errorf("%.200q: Redis sent %d replies and error %q; scanner found %d requests and error %q", in, answered, err, want, result.err)
 	}
 }
 
 func TestRequestMatchesRedis(t *testing.T) {
 	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
-		for _, c := range append(requestCases, longLines()...) {
+		for _, c := range append(requestCases, longLineCases()...) {
 			s.checkScannerAgrees(t, Request{}, []byte(c.in))
 		}
 		for _, c := range badCRLFCases {
@@ -200,14 +200,14 @@ func TestReplyScansAllRedisTypes(t *testing.T) {
 		want += "*$*++*-+"
 		out := s.roundTrip(t, in)
 		for pieces := range allSplits(out) {
-			o := scanReplies(t, pieces...)
+			result := scanReplies(t, pieces...)
 			var got string
-			for _, e := range o.frames {
-				got += e[:1]
+			for _, frame := range result.frames {
+				got += frame[:1]
 			}
 			got = strings.Replace(got, "$$>", "$>$", 1) // since Redis 7.2 the push comes after the reply
-			if got != want || o.pending || o.err != "" {
-				t.Fatalf("%q: %s, %+v", out, got, o)
+			if got != want || result.pending || result.err != "" {
+				t.Fatalf("%q: %s, %+v", out, got, result)
 			}
 		}
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 // scanReplies feeds the pieces to one Reply and checks its invariants after each call.
-func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
+func scanReplies(t testing.TB, pieces ...[]byte) (result scanResult) {
 	t.Helper()
 	var r Reply
 	var offset, start, minEnd int // current offset, start of the current reply, and its earliest end according to Need
@@ -27,8 +27,8 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 				if _, _, again := r.Scan([]byte("+OK\r\n")); again != err {
 					t.Fatalf("Scan after error %v returned %v, want the same error", err, again)
 				}
-				o.err = err.Error()
-				return o
+				result.err = err.Error()
+				return result
 			}
 			if !done && n != len(p) || done == r.Pending() {
 				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
@@ -41,14 +41,14 @@ func scanReplies(t testing.TB, pieces ...[]byte) (o scanResult) {
 				t.Fatalf("%q: Need implied at least %d bytes, but the reply ended after %d", all, minEnd, offset)
 			}
 			frame := all[start:offset]
-			o.frames = append(o.frames, fmt.Sprintf("%c %q", r.Type(), frame))
+			result.frames = append(result.frames, fmt.Sprintf("%c %q", r.Type(), frame))
 			checkValue(t, frame, r.Type())
 			start, minEnd = offset, 0
 			p = p[n:]
 		}
 	}
-	o.pending = r.Pending()
-	return o
+	result.pending = r.Pending()
+	return result
 }
 
 // checkValue checks that String, Int and Elements are consistent with the scanned frame.
@@ -114,24 +114,24 @@ var replyCases = []struct {
 	{'%', "%1\r\n|1\r\n|1\r\n+a\r\n+b\r\n+c\r\n+d\r\n+e\r\n|2\r\n+f\r\n+g\r\n+h\r\n+i\r\n+j\r\n"},
 }
 
-func TestReply(t *testing.T) {
+func TestReplyScansEveryTypeAtAnySplit(t *testing.T) {
 	for _, c := range replyCases {
 		want := scanResult{frames: []string{fmt.Sprintf("%c %q", c.kind, c.in)}}
 		for pieces := range allSplits([]byte(c.in)) {
-			if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
-				t.Fatalf("%q as %q: %+v", c.in, pieces, o)
+			if result := scanReplies(t, pieces...); !reflect.DeepEqual(result, want) {
+				t.Fatalf("%q as %q: %+v", c.in, pieces, result)
 			}
 		}
 		for i := 1; i < len(c.in); i++ {
-			if o := scanReplies(t, []byte(c.in[:i])); !o.pending || o.frames != nil {
-				t.Fatalf("%q: %+v", c.in[:i], o)
+			if result := scanReplies(t, []byte(c.in[:i])); !result.pending || result.frames != nil {
+				t.Fatalf("%q: %+v", c.in[:i], result)
 			}
 		}
 	}
 }
 
 // Back-to-back replies are scanned as separate frames.
-func TestConsecutiveReplies(t *testing.T) {
+func TestConsecutiveRepliesAreSeparateFrames(t *testing.T) {
 	var all []byte
 	var want scanResult
 	for _, c := range replyCases {
@@ -139,13 +139,13 @@ func TestConsecutiveReplies(t *testing.T) {
 		want.frames = append(want.frames, fmt.Sprintf("%c %q", c.kind, c.in))
 	}
 	for pieces := range allSplits(all) {
-		if o := scanReplies(t, pieces...); !reflect.DeepEqual(o, want) {
-			t.Fatalf("%q: %+v", pieces, o)
+		if result := scanReplies(t, pieces...); !reflect.DeepEqual(result, want) {
+			t.Fatalf("%q: %+v", pieces, result)
 		}
 	}
 }
 
-func TestReplyMalformed(t *testing.T) {
+func TestReplyRejectsMalformedInput(t *testing.T) {
 	for in, want := range map[string]string{
 		"x":                               `malformed reply: unknown type byte 'x'`,
 		"\r\n":                            `malformed reply: unknown type byte '\r'`,
@@ -184,8 +184,8 @@ func TestReplyMalformed(t *testing.T) {
 		"$1099511627776\r\nx":             "",
 	} {
 		for pieces := range allSplits([]byte(in)) {
-			if o := scanReplies(t, pieces...); o.err != want || o.pending != (want == "") || o.frames != nil {
-				t.Fatalf("%q as %q: %+v", in, pieces, o)
+			if result := scanReplies(t, pieces...); result.err != want || result.pending != (want == "") || result.frames != nil {
+				t.Fatalf("%q as %q: %+v", in, pieces, result)
 			}
 		}
 	}
@@ -193,7 +193,7 @@ func TestReplyMalformed(t *testing.T) {
 
 // A line longer than maxReplyLine is an error, even across many reads. A line of exactly that
 // length is accepted.
-func TestReplyLineTooLong(t *testing.T) {
+func TestReplyRejectsOverlongLine(t *testing.T) {
 	if testing.Short() {
 		t.Skip("scans several gigabytes")
 	}
@@ -221,7 +221,7 @@ func TestReplyLineTooLong(t *testing.T) {
 	}
 }
 
-func TestReplyType(t *testing.T) {
+func TestReplyTypeIgnoresAttributesAndNestedValues(t *testing.T) {
 	var r Reply
 	for _, step := range []struct {
 		in   string
@@ -242,7 +242,7 @@ func TestReplyType(t *testing.T) {
 	}
 }
 
-func TestReplyNeed(t *testing.T) {
+func TestReplyNeedReturnsMinimumRemainingBytes(t *testing.T) {
 	for in, want := range map[string]int64{
 		"":                        0,
 		"+":                       1,

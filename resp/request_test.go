@@ -19,7 +19,7 @@ type scanResult struct {
 }
 
 // scanRequests feeds the pieces to one Request and checks its invariants after each call.
-func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
+func scanRequests(t testing.TB, r Request, pieces ...[]byte) (result scanResult) {
 	t.Helper()
 	var offset, start, minEnd int // current offset, start of the current request, and its earliest end according to Need
 	all := bytes.Join(pieces, nil)
@@ -28,11 +28,11 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 			n, done, err := r.Scan(p)
 			offset += n
 			if err != nil {
-				o.err = errorText(t, err)
+				result.err = errorText(t, err)
 				if _, _, again := r.Scan([]byte("*1\r\n")); again != err {
 					t.Fatalf("Scan after error %v returned %v, want the same error", err, again)
 				}
-				return o
+				return result
 			}
 			if !done && n != len(p) || done && r.Pending() || !done && !r.Pending() {
 				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
@@ -45,14 +45,14 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (o scanResult) {
 				t.Fatalf("%q: Need implied at least %d bytes, but the request ended after %d", all, minEnd, offset)
 			}
 			frame := all[start:offset]
-			o.frames = append(o.frames, fmt.Sprintf("%q %d empty=%v inline=%v", frame, r.Args(), r.Empty(), r.Inline()))
+			result.frames = append(result.frames, fmt.Sprintf("%q %d empty=%v inline=%v", frame, r.Args(), r.Empty(), r.Inline()))
 			checkArgs(t, frame, r.Args())
 			start, minEnd = offset, 0
 			p = p[n:]
 		}
 	}
-	o.pending = r.Pending()
-	return o
+	result.pending = r.Pending()
+	return result
 }
 
 // checkArgs checks that Args and Name are consistent with the scanner's argument count.
@@ -227,24 +227,24 @@ var unauthenticatedCases = []requestCase{
 func (c requestCase) check(t *testing.T, r Request) {
 	t.Helper()
 	for pieces := range allSplits([]byte(c.in)) {
-		o := scanRequests(t, r, pieces...)
+		result := scanRequests(t, r, pieces...)
 		var wantErr string
 		if c.err != "" {
 			wantErr = "-ERR Protocol error: " + c.err + "\r\n"
 		}
-		if o.err != wantErr || o.pending != c.pending || len(o.frames) != len(c.argCounts) {
-			t.Fatalf("%q as %q: %+v", c.in, pieces, o)
+		if result.err != wantErr || result.pending != c.pending || len(result.frames) != len(c.argCounts) {
+			t.Fatalf("%q as %q: %+v", c.in, pieces, result)
 		}
 		for i, args := range c.argCounts {
 			wantSummary := fmt.Sprintf(" %d empty=%v ", max(args, 0), args < 0)
-			if !strings.Contains(o.frames[i], wantSummary) {
-				t.Fatalf("%q as %q: %q, want %s", c.in, pieces, o.frames[i], wantSummary)
+			if !strings.Contains(result.frames[i], wantSummary) {
+				t.Fatalf("%q as %q: %q, want %s", c.in, pieces, result.frames[i], wantSummary)
 			}
 		}
 	}
 }
 
-func TestRequest(t *testing.T) {
+func TestRequestScanIsCorrectAtAnySplit(t *testing.T) {
 	for _, c := range requestCases {
 		c.check(t, Request{})
 	}
@@ -253,7 +253,7 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-func TestRequestUnauthenticated(t *testing.T) {
+func TestUnauthenticatedRequestHasLowerLimits(t *testing.T) {
 	var r Request
 	r.Unauthenticated(true)
 	for _, c := range unauthenticatedCases {
@@ -264,7 +264,7 @@ func TestRequestUnauthenticated(t *testing.T) {
 	requestCase{in: "*1\r\n$16385\r\n", pending: true}.check(t, r)
 }
 
-func TestRequestLimits(t *testing.T) {
+func TestRequestEnforcesMaxBulkAndMaxArgs(t *testing.T) {
 	r := Request{MaxBulk: 5, MaxArgs: 2}
 	requestCase{in: "*2\r\n$5\r\n12345\r\n$5\r\n12345\r\n", argCounts: []int{2}}.check(t, r)
 	requestCase{in: "*1\r\n$6\r\n", err: "invalid bulk length"}.check(t, r)
@@ -274,8 +274,8 @@ func TestRequestLimits(t *testing.T) {
 	requestCase{in: "*1\r\n$629145601\r\n", err: "invalid bulk length"}.check(t, r)
 }
 
-// longLines returns cases at the line length limit of Redis and one byte above it.
-func longLines() []requestCase {
+// longLineCases returns cases at the line length limit of Redis and one byte above it.
+func longLineCases() []requestCase {
 	return []requestCase{
 		{in: strings.Repeat("x", maxInline) + "\n", argCounts: []int{1}},
 		{in: strings.Repeat("x", maxInline), pending: true},
@@ -291,22 +291,22 @@ func longLines() []requestCase {
 	}
 }
 
-func TestRequestLongLines(t *testing.T) {
-	for _, c := range longLines() {
+func TestRequestEnforcesLineLengthLimit(t *testing.T) {
+	for _, c := range longLineCases() {
 		want := scanRequests(t, Request{}, []byte(c.in))
 		if len(want.frames) != len(c.argCounts) || want.pending != c.pending || !strings.Contains(want.err, c.err) || c.err == "" && want.err != "" {
 			t.Errorf("%.20q: %+v", c.in, want)
 		}
 		for _, size := range []int{1, 7, 4096, maxInline, maxInline + 1, maxInline + 2} {
-			if o := scanRequests(t, Request{}, chunks([]byte(c.in), size)...); !reflect.DeepEqual(o, want) {
-				t.Errorf("%.20q in pieces of %d: %+v", c.in, size, o)
+			if result := scanRequests(t, Request{}, chunks([]byte(c.in), size)...); !reflect.DeepEqual(result, want) {
+				t.Errorf("%.20q in pieces of %d: %+v", c.in, size, result)
 			}
 		}
 	}
 }
 
 // The body of a frame larger than any buffer is skipped by counting, regardless of its content.
-func TestRequestLargerThanBuffer(t *testing.T) {
+func TestRequestScansFrameLargerThanBuffer(t *testing.T) {
 	var r Request
 	if n, done, err := r.Scan([]byte("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000000\r\n")); n == 0 || done || err != nil {
 		t.Fatal(n, done, err)
@@ -328,7 +328,7 @@ func TestRequestLargerThanBuffer(t *testing.T) {
 	}
 }
 
-func TestRequestNeed(t *testing.T) {
+func TestRequestNeedReturnsMinimumRemainingBytes(t *testing.T) {
 	for in, want := range map[string]int64{
 		"":                               0,
 		"*":                              0,

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestElements(t *testing.T) {
+func TestElementsYieldsCompleteTopLevelElements(t *testing.T) {
 	for in, want := range map[string][]string{
 		"*0\r\n":                         nil,
 		"*-1\r\n":                        nil,
@@ -45,7 +45,7 @@ func TestElements(t *testing.T) {
 	}
 }
 
-func TestString(t *testing.T) {
+func TestStringDecodesOnlyStringAndErrorReplies(t *testing.T) {
 	const none = "<none>"
 	for in, want := range map[string]string{
 		"+OK\r\n":                    "OK",
@@ -78,7 +78,7 @@ func TestString(t *testing.T) {
 	}
 }
 
-func TestInt(t *testing.T) {
+func TestIntDecodesOnlyIntegerReplies(t *testing.T) {
 	for in, want := range map[string]int64{
 		":0\r\n":                      0,
 		":-1\r\n":                     -1,
@@ -99,7 +99,7 @@ func TestInt(t *testing.T) {
 }
 
 // Scanning and parsing do not allocate, no matter how the input is split.
-func TestNoAllocations(t *testing.T) {
+func TestScanningAndParsingDoNotAllocate(t *testing.T) {
 	reply := []byte("|1\r\n+a\r\n%1\r\n+b\r\n+c\r\n%2\r\n+d\r\n$3\r\nabc\r\n+e\r\n*2\r\n:1234567\r\n$-1\r\n")
 	inline := []byte("GET key\r\n")
 	args := make([][]byte, 0, 4)

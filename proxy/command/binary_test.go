@@ -13,17 +13,17 @@ import (
 )
 
 // roundTrip encodes and decodes v, as a handover does.
-func roundTrip(t *testing.T, v *State) *State {
+func roundTrip(t *testing.T, state *State) *State {
 	t.Helper()
-	encoded, err := v.AppendBinary([]byte("before"))
+	encoded, err := state.AppendBinary([]byte("before"))
 	if err != nil || !bytes.HasPrefix(encoded, []byte("before")) {
 		t.Fatalf("%q, %v", encoded, err)
 	}
-	other := &State{db: 7, unknown: true} // decoding must overwrite existing values
-	if err := other.UnmarshalBinary(encoded[len("before"):]); err != nil {
+	decoded := &State{db: 7, unknown: true} // decoding must overwrite existing values
+	if err := decoded.UnmarshalBinary(encoded[len("before"):]); err != nil {
 		t.Fatalf("%v: %x", err, encoded)
 	}
-	return other
+	return decoded
 }
 
 // sameState reports whether two states are equal, ignoring their change counters.
@@ -35,22 +35,22 @@ func sameState(a, b *State) bool {
 
 // fullState returns a State in which every field is non-zero.
 func fullState() *State {
-	v := acceptAll(&State{}, "READONLY", "AUTH alice hers", "HELLO 3 SETNAME me", "CLIENT TRACKING on BCAST", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR",
+	state := acceptAll(&State{}, "READONLY", "AUTH alice hers", "HELLO 3 SETNAME me", "CLIENT TRACKING on BCAST", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR",
 		"CLIENT NO-EVICT on", "CLIENT SETINFO LIB-NAME x", "CLIENT SETINFO LIB-VER 1", "CLIENT CAPA redirect", "CLIENT CACHING yes", "AUTH bob his", "WATCH k")
 	for _, kind := range []string{"subscribe", "psubscribe", "ssubscribe"} {
-		v.Confirm([]byte(kind), []byte("one"))
-		v.Confirm([]byte(kind), []byte("two"))
+		state.Confirm([]byte(kind), []byte("one"))
+		state.Confirm([]byte(kind), []byte("two"))
 	}
-	v.Notify(EndpointExternalIP)
-	v.deferredOptIn, v.cacheEmpty, v.unknown, v.watchLost = []byte{}, true, true, true
-	v.Begin()
-	v.Queue(Script, []byte(request("EVAL x 0")), 1<<20, PinModule)
-	v.Queue(Select, []byte(request("SELECT 5")), 1<<20, PinNone)
-	v.multi.queueLost, v.multi.aborts, v.multi.executing, v.multi.pendingResults = true, true, true, 3
-	return v
+	state.Notify(EndpointExternalIP)
+	state.deferredOptIn, state.cacheEmpty, state.unknown, state.watchLost = []byte{}, true, true, true
+	state.Begin()
+	state.Queue(Script, []byte(request("EVAL x 0")), 1<<20, PinModule)
+	state.Queue(Select, []byte(request("SELECT 5")), 1<<20, PinNone)
+	state.multi.queueLost, state.multi.aborts, state.multi.executing, state.multi.pendingResults = true, true, true, 3
+	return state
 }
 
-func TestStateBinaryRoundTrip(t *testing.T) {
+func TestStateSurvivesBinaryRoundTrip(t *testing.T) {
 	full := fullState()
 	for i, fields := 0, reflect.ValueOf(full).Elem(); i < fields.NumField(); i++ {
 		if fields.Field(i).IsZero() {
@@ -62,9 +62,9 @@ func TestStateBinaryRoundTrip(t *testing.T) {
 			t.Errorf("fullState does not set transaction.%s", fields.Type().Field(i).Name)
 		}
 	}
-	for _, v := range []*State{{}, full} {
-		if other := roundTrip(t, v); !sameState(v, other) {
-			t.Errorf("before round trip: %+v\nafter: %+v", v, other)
+	for _, state := range []*State{{}, full} {
+		if decoded := roundTrip(t, state); !sameState(state, decoded) {
+			t.Errorf("before round trip: %+v\nafter: %+v", state, decoded)
 		}
 	}
 }
@@ -86,15 +86,15 @@ func TestInvalidStateEncodingIsRejected(t *testing.T) {
 	encoded, _ := fullState().AppendBinary(nil)
 	newer := bytes.Clone(encoded)
 	newer[0]++
-	for name, other := range map[string][]byte{"empty input": nil, "a newer version": newer, "trailing byte": append(bytes.Clone(encoded), 0)} {
-		v := fullState()
-		if err := v.UnmarshalBinary(other); err == nil {
+	for name, invalid := range map[string][]byte{"empty input": nil, "a newer version": newer, "trailing byte": append(bytes.Clone(encoded), 0)} {
+		state := fullState()
+		if err := state.UnmarshalBinary(invalid); err == nil {
 			t.Errorf("%s: UnmarshalBinary succeeded, want an error", name)
 		}
 	}
 	for n := range encoded {
-		v := fullState()
-		if err := v.UnmarshalBinary(encoded[:n]); err == nil || !sameState(v, &State{}) {
+		state := fullState()
+		if err := state.UnmarshalBinary(encoded[:n]); err == nil || !sameState(state, &State{}) {
 			t.Fatalf("first %d of %d bytes: want an error and a reset state", n, len(encoded))
 		}
 	}
@@ -107,40 +107,40 @@ func FuzzState(f *testing.F) {
 	f.Add("SELECT 3;CLIENT SETNAME me;SUBSCRIBE a b;HELLO 3 AUTH a b SETNAME c;MULTI;SET k v;CLIENT TRACKING on OPTIN;EXEC;AUTH x;WATCH y", encoded)
 	f.Add("CLIENT TRACKING on PREFIX a;CLIENT TRACKING off;READONLY;RESET;MONITOR;MULTI;DISCARD;CLIENT CAPA x;UNSUBSCRIBE a", []byte{formatVersion})
 	f.Fuzz(func(t *testing.T, commands string, encoded []byte) {
-		v := &State{}
+		state := &State{}
 		for words := range strings.SplitSeq(commands, ";") {
-			applyAccepted(v, []byte(request(words)))
-			if other := roundTrip(t, v); !sameState(v, other) {
-				t.Fatalf("after %q, before round trip: %+v\nafter: %+v", words, v, other)
+			applyAccepted(state, []byte(request(words)))
+			if decoded := roundTrip(t, state); !sameState(state, decoded) {
+				t.Fatalf("after %q, before round trip: %+v\nafter: %+v", words, state, decoded)
 			}
 		}
-		if v := (&State{}); v.UnmarshalBinary(encoded) == nil {
-			if other := roundTrip(t, v); !sameState(v, other) {
-				t.Fatalf("before round trip: %+v\nafter: %+v", v, other)
+		if state := (&State{}); state.UnmarshalBinary(encoded) == nil {
+			if decoded := roundTrip(t, state); !sameState(state, decoded) {
+				t.Fatalf("before round trip: %+v\nafter: %+v", state, decoded)
 			}
 		}
 	})
 }
 
 // applyAccepted updates v as if the server had accepted cmd.
-func applyAccepted(v *State, cmd []byte) {
+func applyAccepted(state *State, cmd []byte) {
 	switch k := KindOf(resp.Name(cmd)); {
 	case k == Plain:
 	case k == Multi:
-		v.Begin()
+		state.Begin()
 	case k == Exec || k == Discard:
-		v.End()
-	case v.InMulti():
-		v.Queue(k, cmd, 1<<10, PinNone)
+		state.End()
+	case state.InMulti():
+		state.Queue(k, cmd, 1<<10, PinNone)
 	case k == Reset:
-		if left := v.Reset(); left != nil {
-			*v = *left
+		if next := state.Reset(); next != nil {
+			*state = *next
 		}
 	case k == Subscribe || k == Unsubscribe:
 		for _, channel := range resp.Args(nil, cmd)[1:] {
-			v.Confirm([]byte(Lower(resp.Name(cmd))), channel)
+			state.Confirm([]byte(Lower(resp.Name(cmd))), channel)
 		}
 	case k.Stateful():
-		v.Accept(k, cmd)
+		state.Accept(k, cmd)
 	}
 }

@@ -31,7 +31,7 @@ var streamReadTimeoutArgs = map[string]int{
 	"XREADGROUP GROUP g c STREAMS block >":                   0,
 }
 
-func TestBlockOptionAtAnyPosition(t *testing.T) {
+func TestBlockOptionIsFoundAtAnyPosition(t *testing.T) {
 	for words, want := range streamReadTimeoutArgs {
 		pos, mayBlock := blockOption(resp.Args(nil, []byte(request(words))))
 		if pos != want || mayBlock != (want > 0) {
@@ -43,7 +43,7 @@ func TestBlockOptionAtAnyPosition(t *testing.T) {
 // A newer server may have options that holdfast does not know. A possible BLOCK is enough to keep
 // the command off shared connections, but rewriting the timeout requires knowing its exact
 // position.
-func TestBlockOptionAfterUnknownOption(t *testing.T) {
+func TestBlockOptionHasNoPositionAfterUnknownOption(t *testing.T) {
 	for words, want := range map[string]bool{
 		"XREADGROUP CLAIM 5 GROUP g c STREAMS s >":             false,
 		"XREADGROUP NEW streams BLOCK 0 GROUP g c STREAMS s >": true,
@@ -55,7 +55,7 @@ func TestBlockOptionAfterUnknownOption(t *testing.T) {
 	}
 }
 
-func TestRemainingTimeOfBlockingCommands(t *testing.T) {
+func TestBlockingTimeoutIsReducedByElapsedTime(t *testing.T) {
 	for _, tc := range []struct {
 		cmd, want string
 	}{
@@ -96,8 +96,8 @@ func TestRemainingTimeOfBlockingCommands(t *testing.T) {
 
 // An unrecognized blocking command would fail with UNCERTAIN instead of being reissued.
 func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
-	forEachServer(t, func(t *testing.T, _ *Table, all map[string][]string) {
-		for name, flags := range all {
+	forEachServer(t, func(t *testing.T, _ *Table, flagsByName map[string][]string) {
+		for name, flags := range flagsByName {
 			if !slices.Contains(flags, "blocking") || KindOf([]byte(name)) == Wait {
 				continue
 			}
@@ -119,7 +119,7 @@ func TestEveryBlockingCommandOfTheServerIsKnown(t *testing.T) {
 func TestRemainingTimeoutIsNeverZero(t *testing.T) {
 	for _, timeout := range []string{"0.0001", "0.001", "1", "2.5", "2.5001"} {
 		args := resp.Args(nil, withRemainingTimeout([]byte(request("BLPOP a "+timeout)), 2500*time.Millisecond))
-		if left, err := strconv.ParseFloat(string(args[2]), 64); err != nil || left <= 0 {
+		if remaining, err := strconv.ParseFloat(string(args[2]), 64); err != nil || remaining <= 0 {
 			t.Errorf("BLPOP a %s: remaining timeout = %q, want a positive number", timeout, args[2])
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"holdfast/internal/upgrade"
 )
 
-func TestFormatOfState(t *testing.T) {
+func TestFormatOfStateMatchesGoldenFile(t *testing.T) {
 	upgrade.Golden(t, "states.txt", stateSamples(), func(t *testing.T, want *State, golden []byte) {
 		got := &State{}
 		if err := got.UnmarshalBinary(golden); err != nil || !reflect.DeepEqual(got, want) {
@@ -20,14 +20,14 @@ func TestFormatOfState(t *testing.T) {
 	})
 }
 
-func TestFormatIsExplicit(t *testing.T) {
+func TestFormatConstantsHaveExplicitValues(t *testing.T) {
 	upgrade.CheckConstValues(t, Plain, PinNone, EndpointUnasked)
 }
 
 // stateSamples sets one field or constant per sample, so that swapping any two is detected.
 func stateSamples() map[string]*State {
 	alice, bob := &Identity{"alice", "a-secret"}, &Identity{"bob", ""}
-	all := map[string]*State{
+	samples := map[string]*State{
 		"new":            {},
 		"login":          {login: alice},
 		"protocol":       {proto: 3},
@@ -57,28 +57,28 @@ func stateSamples() map[string]*State {
 		"internal-ip": EndpointInternalIP, "internal-fqdn": EndpointInternalFQDN,
 		"external-ip": EndpointExternalIP, "external-fqdn": EndpointExternalFQDN,
 	} {
-		all["notify/"+name] = &State{notify: e}
+		samples["notify/"+name] = &State{notify: e}
 	}
 	for name, i := range map[string]int{
 		"name": settingName, "lib-name": settingLibName, "lib-ver": settingLibVer, "capa": settingCapa,
 		"no-evict": settingNoEvict, "no-touch": settingNoTouch, "tracking": settingTracking,
 	} {
-		v := &State{login: alice}
-		v.settings[i], v.setBy[i] = []byte(name), alice
-		all["setting/"+name] = v
+		state := &State{login: alice}
+		state.settings[i], state.setBy[i] = []byte(name), alice
+		samples["setting/"+name] = state
 	}
 	for name, i := range map[string]int{"select": setBySelect, "readonly": setByReadonly, "monitor": setByMonitor} {
-		v := &State{login: alice}
-		v.setBy[i] = bob
-		all["by/"+name] = v
+		state := &State{login: alice}
+		state.setBy[i] = bob
+		samples["by/"+name] = state
 	}
 	for name, family := range map[string]int{"channels": familyChannel, "patterns": familyPattern, "shards": familyShard} {
-		v := &State{}
-		v.subscribe(family, "a", nil)
-		v.subscribe(family, "b", alice)
-		v.subscribe(family, "c", alice)
-		v.subscribe(family, "d", bob)
-		all["subscriptions/"+name] = v
+		state := &State{}
+		state.subscribe(family, "a", nil)
+		state.subscribe(family, "b", alice)
+		state.subscribe(family, "c", alice)
+		state.subscribe(family, "d", bob)
+		samples["subscriptions/"+name] = state
 	}
-	return all
+	return samples
 }

@@ -18,8 +18,8 @@ const okReply = "+OK\r\n"
 func request(words string) string { return string(Encode(strings.Fields(words)...)) }
 func integer(n int) string        { return ":" + strconv.Itoa(n) + "\r\n" }
 func bulk(s string) string        { return "$" + strconv.Itoa(len(s)) + "\r\n" + s + "\r\n" }
-func array(all ...string) string {
-	return "*" + strconv.Itoa(len(all)) + "\r\n" + strings.Join(all, "")
+func array(elements ...string) string {
+	return "*" + strconv.Itoa(len(elements)) + "\r\n" + strings.Join(elements, "")
 }
 
 // forEachServer runs test for each available server, with its parsed Table and the raw flags of
@@ -58,12 +58,12 @@ func collectFlags(flags map[string][]string, commands []byte) {
 			fields = append(fields, f)
 		}
 		name, _ := resp.String(fields[0])
-		all := []string{}
+		cmdFlags := []string{}
 		for f := range resp.Elements(fields[2]) {
 			text, _ := resp.String(f)
-			all = append(all, string(text))
+			cmdFlags = append(cmdFlags, string(text))
 		}
-		if flags[Lower(name)] = all; len(fields) > 9 {
+		if flags[Lower(name)] = cmdFlags; len(fields) > 9 {
 			collectFlags(flags, fields[9])
 		}
 	}

@@ -4,19 +4,19 @@ import "testing"
 
 // Commands that could affect other clients are recognized even if the server's COMMAND reply is
 // sparse or missing.
-func TestRoutesByServer(t *testing.T) {
-	old := ParseTable([]byte(array(
+func TestSpecialCommandsAreRoutedWithAnyTable(t *testing.T) {
+	redis6 := ParseTable([]byte(array(
 		array(bulk("eval"), integer(-3), array("+noscript\r\n"), integer(0), integer(0), integer(0), array("+@slow\r\n", "+@scripting\r\n")),
 		array(bulk("evalsha"), integer(-3), array("+noscript\r\n"), integer(0), integer(0), integer(0), array("+@slow\r\n", "+@scripting\r\n")),
 		array(bulk("script"), integer(-2), array("+noscript\r\n"), integer(0), integer(0), integer(0), array("+@slow\r\n", "+@scripting\r\n")),
 		array(bulk("xread"), integer(-4), array("+readonly\r\n"), integer(0), integer(0), integer(0), array("+@read\r\n", "+@blocking\r\n")),
 	)))
-	t.Run("Redis 6", func(t *testing.T) { testRoutes(t, old) })
-	t.Run("no table", func(t *testing.T) { testRoutes(t, nil) })
-	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) { testRoutes(t, table) })
+	t.Run("Redis 6", func(t *testing.T) { checkSpecialRoutes(t, redis6) })
+	t.Run("no table", func(t *testing.T) { checkSpecialRoutes(t, nil) })
+	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) { checkSpecialRoutes(t, table) })
 }
 
-func testRoutes(t *testing.T, table *Table) {
+func checkSpecialRoutes(t *testing.T, table *Table) {
 	for words, want := range map[string]Route{
 		"EVAL x 0":                  {Turns: true},
 		"EVALSHA x 0":               {Turns: true},
@@ -45,7 +45,7 @@ func testRoutes(t *testing.T, table *Table) {
 	}
 }
 
-func TestReplicaEligibleCommands(t *testing.T) {
+func TestOnlyNodeIndependentReadsMayUseReplicas(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "EVAL_RO x 0": true,
 			"SCAN 0": false, "hscan k 0": false, "TOUCH k": false, "GETEX k": false, "SORT k": false} {
@@ -59,10 +59,10 @@ func TestReplicaEligibleCommands(t *testing.T) {
 // Local is false for every command that might be replicated, including unknown ones.
 func TestReplicatedCommandsAreNotLocal(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
-		for words, want := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,
+		for words, replicated := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,
 			"PUBLISH ch x": true, "NOSUCHCOMMAND": true, "MODULE.NEW k": true,
 			"GET k": false, "PING": false, "INFO": false, "CONFIG GET port": false, "ROLE": false, "ACL WHOAMI": false, "EVAL_RO x 0": false} {
-			if r := table.Lookup([]byte(request(words))); r.Local() == want {
+			if r := table.Lookup([]byte(request(words))); r.Local() == replicated {
 				t.Errorf("%s: wrong result of Local for route %+v", words, r)
 			}
 		}

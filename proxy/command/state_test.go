@@ -10,9 +10,9 @@ import (
 )
 
 // replayLines returns the replay of v, one string per command.
-func replayLines(v *State) (list []string) {
-	for _, st := range v.Replay() {
-		rest := st.Cmd
+func replayLines(state *State) (list []string) {
+	for _, step := range state.Replay() {
+		rest := step.Cmd
 		for len(rest) > 0 {
 			var req resp.Request
 			n, done, err := req.Scan(rest)
@@ -31,15 +31,15 @@ func replayLines(v *State) (list []string) {
 }
 
 // acceptAll applies the commands to v in order, as if the server had accepted them.
-func acceptAll(v *State, all ...string) *State {
-	for _, words := range all {
+func acceptAll(state *State, commands ...string) *State {
+	for _, words := range commands {
 		cmd := []byte(request(words))
-		v.Accept(KindOf(resp.Name(cmd)), cmd)
+		state.Accept(KindOf(resp.Name(cmd)), cmd)
 	}
-	return v
+	return state
 }
 
-func TestStateOfEachCommand(t *testing.T) {
+func TestReplayRestoresAcceptedSettings(t *testing.T) {
 	for commands, want := range map[string]string{
 		"":                                  "",
 		"SELECT 3":                          "SELECT 3",
@@ -70,11 +70,11 @@ func TestStateOfEachCommand(t *testing.T) {
 		"WATCH a;UNWATCH":                                    "",
 		"AUTH p":                                             "", // part of the login
 	} {
-		v := &State{}
+		state := &State{}
 		if commands != "" {
-			acceptAll(v, strings.Split(commands, ";")...)
+			acceptAll(state, strings.Split(commands, ";")...)
 		}
-		if got := strings.Join(replayLines(v), ";"); got != want {
+		if got := strings.Join(replayLines(state), ";"); got != want {
 			t.Errorf("%s: replay = %q, want %q", commands, got, want)
 		}
 	}
@@ -83,15 +83,15 @@ func TestStateOfEachCommand(t *testing.T) {
 	}
 }
 
-func TestEmptyNameClearsName(t *testing.T) {
-	v := acceptAll(&State{}, "CLIENT SETNAME me")
-	v.Accept(Client, Encode("CLIENT", "SETNAME", ""))
-	if got := replayLines(v); len(got) > 0 {
+func TestEmptySetNameClearsClientName(t *testing.T) {
+	state := acceptAll(&State{}, "CLIENT SETNAME me")
+	state.Accept(Client, Encode("CLIENT", "SETNAME", ""))
+	if got := replayLines(state); len(got) > 0 {
 		t.Errorf("replay = %q, want none", got)
 	}
 }
 
-func TestStateLogin(t *testing.T) {
+func TestAuthAndHelloRecordLoginAndProtocol(t *testing.T) {
 	for commands, want := range map[string]struct {
 		user, pass string
 		proto      int
@@ -106,28 +106,28 @@ func TestStateLogin(t *testing.T) {
 		"HELLO 3 AUTH alice hers;HELLO":          {"alice", "hers", 3},
 		"HELLO 3 AUTH auth setname SETNAME auth": {"auth", "setname", 3},
 	} {
-		v := acceptAll(&State{}, strings.Split(commands, ";")...)
+		state := acceptAll(&State{}, strings.Split(commands, ";")...)
 		login := Identity{}
-		if v.login != nil {
-			login = *v.login
+		if state.login != nil {
+			login = *state.login
 		}
-		if login.User != want.user || login.Pass != want.pass || v.proto != want.proto || v.RESP3() != (want.proto == 3) {
-			t.Errorf("%s: login %q %q, proto %d", commands, login.User, login.Pass, v.proto)
+		if login.User != want.user || login.Pass != want.pass || state.proto != want.proto || state.RESP3() != (want.proto == 3) {
+			t.Errorf("%s: login %q %q, proto %d", commands, login.User, login.Pass, state.proto)
 		}
 	}
 }
 
 // Settings are replayed before subscriptions, because RESP2 forbids them in subscribed mode. MULTI
 // comes last, because it would queue the other commands.
-func TestReplayOrder(t *testing.T) {
-	v := acceptAll(&State{}, "READONLY", "CLIENT TRACKING on", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR", "CLIENT NO-EVICT on",
+func TestReplaySendsSettingsThenSubscriptionsThenMulti(t *testing.T) {
+	state := acceptAll(&State{}, "READONLY", "CLIENT TRACKING on", "CLIENT NO-TOUCH on", "SELECT 2", "MONITOR", "CLIENT NO-EVICT on",
 		"CLIENT SETINFO LIB-NAME x", "CLIENT SETNAME me")
-	v.Confirm([]byte("ssubscribe"), []byte("s"))
-	v.Confirm([]byte("psubscribe"), []byte("p*"))
-	v.Confirm([]byte("subscribe"), []byte("c"))
-	v.Begin()
-	v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
-	got := replayLines(v)
+	state.Confirm([]byte("ssubscribe"), []byte("s"))
+	state.Confirm([]byte("psubscribe"), []byte("p*"))
+	state.Confirm([]byte("subscribe"), []byte("c"))
+	state.Begin()
+	state.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
+	got := replayLines(state)
 	want := []string{"CLIENT SETNAME me", "CLIENT SETINFO LIB-NAME x", "CLIENT NO-EVICT on", "CLIENT NO-TOUCH on", "SELECT 2",
 		"CLIENT TRACKING on", "READONLY", "MONITOR", "SUBSCRIBE c", "PSUBSCRIBE p*", "SSUBSCRIBE s", "MULTI", "SET k v"}
 	if !slices.Equal(got, want) {
@@ -136,26 +136,26 @@ func TestReplayOrder(t *testing.T) {
 }
 
 // Each step expects one reply per command, or per channel for SUBSCRIBE.
-func TestReplayReplyCounts(t *testing.T) {
-	v := acceptAll(&State{}, "SELECT 2")
+func TestReplayStepsCountExpectedReplies(t *testing.T) {
+	state := acceptAll(&State{}, "SELECT 2")
 	for i := range 3*subscribeBatch + 7 {
-		v.Confirm([]byte("subscribe"), fmt.Appendf(nil, "channel-%d", i))
+		state.Confirm([]byte("subscribe"), fmt.Appendf(nil, "channel-%d", i))
 	}
-	v.Begin()
+	state.Begin()
 	for range 5 {
-		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
+		state.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
 	}
 	channels, largest := 0, 0
-	for _, st := range v.Replay() {
-		args := resp.Args(nil, st.Cmd)
+	for _, step := range state.Replay() {
+		args := resp.Args(nil, step.Cmd)
 		if name := string(args[0]); name == "SUBSCRIBE" {
-			channels += st.Replies
+			channels += step.Replies
 			largest = max(largest, len(args)-1)
-			if st.Replies != len(args)-1 {
-				t.Errorf("SUBSCRIBE with %d channels: Replies = %d", len(args)-1, st.Replies)
+			if step.Replies != len(args)-1 {
+				t.Errorf("SUBSCRIBE with %d channels: Replies = %d", len(args)-1, step.Replies)
 			}
-		} else if name == "SET" && st.Replies != 5 || name != "SET" && st.Replies != 1 {
-			t.Errorf("%s: unexpected Replies = %d", name, st.Replies)
+		} else if name == "SET" && step.Replies != 5 || name != "SET" && step.Replies != 1 {
+			t.Errorf("%s: unexpected Replies = %d", name, step.Replies)
 		}
 	}
 	if channels != 3*subscribeBatch+7 || largest > subscribeBatch {
@@ -164,38 +164,38 @@ func TestReplayReplyCounts(t *testing.T) {
 }
 
 func TestSubscriptionsAreCountedByFamily(t *testing.T) {
-	v := &State{}
+	state := &State{}
 	for _, kind := range []string{"subscribe", "psubscribe", "ssubscribe"} {
-		v.Confirm([]byte(kind), []byte("x"))
-		v.Confirm([]byte(kind), []byte("x"))
+		state.Confirm([]byte(kind), []byte("x"))
+		state.Confirm([]byte(kind), []byte("x"))
 	}
-	if !v.Subscribed() || !v.ReceivesPushes() || len(v.subs[familyChannel]) != 1 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
-		t.Fatalf("%v", v.subs)
+	if !state.Subscribed() || !state.ReceivesPushes() || len(state.subs[familyChannel]) != 1 || len(state.subs[familyPattern]) != 1 || len(state.subs[familyShard]) != 1 {
+		t.Fatalf("%v", state.subs)
 	}
-	v.Confirm([]byte("unsubscribe"), []byte("x"))
-	v.Confirm([]byte("unsubscribe"), nil)
-	if len(v.subs[familyChannel]) != 0 || len(v.subs[familyPattern]) != 1 || len(v.subs[familyShard]) != 1 {
-		t.Fatalf("%v", v.subs)
+	state.Confirm([]byte("unsubscribe"), []byte("x"))
+	state.Confirm([]byte("unsubscribe"), nil)
+	if len(state.subs[familyChannel]) != 0 || len(state.subs[familyPattern]) != 1 || len(state.subs[familyShard]) != 1 {
+		t.Fatalf("%v", state.subs)
 	}
-	v.Confirm([]byte("sunsubscribe"), []byte("x"))
-	v.Confirm([]byte("punsubscribe"), []byte("x"))
-	if v.Subscribed() || v.ReceivesPushes() {
-		t.Fatalf("%v", v.subs)
+	state.Confirm([]byte("sunsubscribe"), []byte("x"))
+	state.Confirm([]byte("punsubscribe"), []byte("x"))
+	if state.Subscribed() || state.ReceivesPushes() {
+		t.Fatalf("%v", state.subs)
 	}
-	v.Confirm(nil, nil) // an empty confirmation must not panic
+	state.Confirm(nil, nil) // an empty confirmation must not panic
 }
 
-func TestConfirmationCount(t *testing.T) {
-	v := &State{}
+func TestConfirmationsCountsOnePerChannel(t *testing.T) {
+	state := &State{}
 	for _, ch := range []string{"a", "b", "c"} {
-		v.Confirm([]byte("subscribe"), []byte(ch))
+		state.Confirm([]byte("subscribe"), []byte(ch))
 	}
-	v.Confirm([]byte("psubscribe"), []byte("p"))
+	state.Confirm([]byte("psubscribe"), []byte("p"))
 	for words, want := range map[string]int{
 		"SUBSCRIBE a": 1, "SUBSCRIBE a b a": 3, "PSUBSCRIBE x y": 2, "UNSUBSCRIBE x": 1, "UNSUBSCRIBE": 3, "unsubscribe": 3,
 		"PUNSUBSCRIBE": 1, "SUNSUBSCRIBE": 1, "punsubscribe a b": 2,
 	} {
-		if got := v.Confirmations([]byte(request(words))); got != want {
+		if got := state.Confirmations([]byte(request(words))); got != want {
 			t.Errorf("Confirmations(%s) = %d, want %d", words, got, want)
 		}
 	}
@@ -212,37 +212,37 @@ func TestExecAppliesOnlySuccessfulCommands(t *testing.T) {
 		"-EXECABORT no\r\n":                              "SELECT 1",
 		"":                                               "CLIENT SETNAME me;SELECT 5", // the reply was too large to inspect
 	} {
-		v := acceptAll(&State{}, "SELECT 1", "WATCH k")
-		v.Begin()
+		state := acceptAll(&State{}, "SELECT 1", "WATCH k")
+		state.Begin()
 		for _, words := range []string{"SET k v", "SELECT 5", "CLIENT SETNAME me"} {
 			cmd := []byte(request(words))
-			v.Queue(KindOf(resp.Name(cmd)), cmd, 1<<20, PinNone)
+			state.Queue(KindOf(resp.Name(cmd)), cmd, 1<<20, PinNone)
 		}
-		v.Execute([]byte(reply), nil)
-		if got := strings.Join(replayLines(v), ";"); got != want {
+		state.Execute([]byte(reply), nil)
+		if got := strings.Join(replayLines(state), ";"); got != want {
 			t.Errorf("EXEC reply %q: replay = %q, want %q", reply, got, want)
 		}
-		if v.multi != nil || v.watching || v.watchLost {
-			t.Errorf("EXEC reply %q: transaction or WATCH not cleared: %+v", reply, v)
+		if state.multi != nil || state.watching || state.watchLost {
+			t.Errorf("EXEC reply %q: transaction or WATCH not cleared: %+v", reply, state)
 		}
 	}
 }
 
-func TestQueueIsBounded(t *testing.T) {
-	v := &State{}
-	v.Begin()
+func TestTransactionQueueIsBounded(t *testing.T) {
+	state := &State{}
+	state.Begin()
 	set := []byte(request("SET k v"))
 	for range 10 {
-		v.Queue(Plain, set, 3*len(set), PinNone)
+		state.Queue(Plain, set, 3*len(set), PinNone)
 	}
-	if len(v.multi.queue) > 3*len(set) || !v.multi.queueLost {
-		t.Errorf("queue retains %d bytes, want it dropped", len(v.multi.queue))
+	if len(state.multi.queue) > 3*len(set) || !state.multi.queueLost {
+		t.Errorf("queue retains %d bytes, want it dropped", len(state.multi.queue))
 	}
-	if got := replayLines(v); len(got) != 2 || got[0] != "MULTI" || got[1] != "HOLDFAST.QUEUE.NOT.KEPT" {
+	if got := replayLines(state); len(got) != 2 || got[0] != "MULTI" || got[1] != "HOLDFAST.QUEUE.NOT.KEPT" {
 		t.Errorf("replay = %q, want MULTI and Abort", got)
 	}
-	v.Execute(nil, nil)
-	if got := replayLines(v); len(got) > 0 {
+	state.Execute(nil, nil)
+	if got := replayLines(state); len(got) > 0 {
 		t.Errorf("replay after EXEC = %q, want none", got)
 	}
 }
@@ -252,17 +252,17 @@ func TestRejectedCommandAbortsOrEndsTransaction(t *testing.T) {
 		Plain: "MULTI;HOLDFAST.QUEUE.NOT.KEPT", Select: "MULTI;HOLDFAST.QUEUE.NOT.KEPT",
 		Exec: "", Discard: "", NullExec: "",
 	} {
-		v := &State{}
-		v.Begin()
-		v.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
-		v.RecordRejected(k)
-		if got := strings.Join(replayLines(v), ";"); got != want {
+		state := &State{}
+		state.Begin()
+		state.Queue(Plain, []byte(request("SET k v")), 1<<20, PinNone)
+		state.RecordRejected(k)
+		if got := strings.Join(replayLines(state), ";"); got != want {
 			t.Errorf("kind %d: replay = %q, want %q", k, got, want)
 		}
 	}
 	(*State)(nil).RecordRejected(Plain)
-	v := &State{}
-	if v.RecordRejected(Plain); v.multi != nil {
+	state := &State{}
+	if state.RecordRejected(Plain); state.multi != nil {
 		t.Error("RecordRejected started a transaction")
 	}
 }
@@ -276,14 +276,14 @@ func TestRedirectedTrackingMakesStateUnknown(t *testing.T) {
 // The cost of each command grows with the stored capabilities and prefixes, so they must be
 // bounded.
 func TestAccumulatedSettingsAreBounded(t *testing.T) {
-	v := acceptAll(&State{}, "CLIENT CAPA redirect", "HELLO 3")
+	state := acceptAll(&State{}, "CLIENT CAPA redirect", "HELLO 3")
 	for i := range 2000 {
-		acceptAll(v, fmt.Sprint("CLIENT CAPA word", i), fmt.Sprint("CLIENT TRACKING on BCAST PREFIX k", i))
+		acceptAll(state, fmt.Sprint("CLIENT CAPA word", i), fmt.Sprint("CLIENT TRACKING on BCAST PREFIX k", i))
 	}
-	if kept := string(v.settings[settingCapa]); len(kept) > 500 || !strings.Contains(kept, "redirect") {
-		t.Errorf("stored capabilities take %d bytes, want at most 500 and including redirect", len(kept))
+	if stored := string(state.settings[settingCapa]); len(stored) > 500 || !strings.Contains(stored, "redirect") {
+		t.Errorf("stored capabilities take %d bytes, want at most 500 and including redirect", len(stored))
 	}
-	if kept := v.settings[settingTracking]; len(kept) > 500 || !v.Tracks() || v.Known() {
-		t.Errorf("stored prefixes take %d bytes; Tracks = %v, Known = %v", len(kept), v.Tracks(), v.Known())
+	if stored := state.settings[settingTracking]; len(stored) > 500 || !state.Tracks() || state.Known() {
+		t.Errorf("stored prefixes take %d bytes; Tracks = %v, Known = %v", len(stored), state.Tracks(), state.Known())
 	}
 }

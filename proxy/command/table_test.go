@@ -8,8 +8,8 @@ import (
 	"holdfast/resp"
 )
 
-func TestReadOnlyCommands(t *testing.T) {
-	wanted := map[string]bool{
+func TestLookupIdentifiesReadOnlyCommands(t *testing.T) {
+	cases := map[string]bool{
 		"GET k": true, "get k": true, "MGET a b": true, "LRANGE l 0 -1": true, "EXISTS k": true, "SCAN 0": true, "KEYS *": true,
 		"EVAL_RO x 0": true, "EVALSHA_RO x 0": true, "FCALL_RO x 0": true, "SORT_RO k": true, "XREAD STREAMS s 0": true, "TOUCH k": true,
 		"OBJECT ENCODING k": true, "object Freq k": true, "XINFO STREAM s": true, "MEMORY USAGE k": true,
@@ -21,8 +21,8 @@ func TestReadOnlyCommands(t *testing.T) {
 		"NOSUCHCOMMAND x": false, "": false, "REPLICAOF NO ONE": false, "RESTORE k 0 x": false,
 	}
 	forEachServer(t, func(t *testing.T, table *Table, flags map[string][]string) {
-		for words, read := range wanted {
-			if got := table.Lookup([]byte(request(words))).Reads; got != read {
+		for words, wantReads := range cases {
+			if got := table.Lookup([]byte(request(words))).Reads; got != wantReads {
 				t.Errorf("%q: Reads = %v, want the opposite (flags %v)", words, got, flags[strings.ToLower(strings.Fields(words + " -")[0])])
 			}
 		}
@@ -82,14 +82,14 @@ func TestFastPathRouteMatchesLookup(t *testing.T) {
 }
 
 // Before Redis 7.0, COMMAND lists no subcommands. In RESP3 the flags are a set.
-func TestTableOfAnOldServer(t *testing.T) {
+func TestParseTableAcceptsOldServerReply(t *testing.T) {
 	table := ParseTable([]byte(array(
 		array(bulk("get"), integer(2), "~2\r\n+readonly\r\n+fast\r\n", integer(1), integer(1), integer(1), array("+@read\r\n")),
 		array(bulk("OBJECT"), integer(-2), array("+readonly\r\n"), integer(2), integer(2), integer(1)),
 		array(bulk("xgroup"), integer(-2), array("+write\r\n"), integer(2), integer(2), integer(1)),
 	)))
-	for words, read := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "XGROUP CREATE s": false} {
-		if got := table.Lookup([]byte(request(words))).Reads; got != read {
+	for words, wantReads := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "XGROUP CREATE s": false} {
+		if got := table.Lookup([]byte(request(words))).Reads; got != wantReads {
 			t.Errorf("%q: Reads = %v, want the opposite", words, got)
 		}
 	}
@@ -97,8 +97,8 @@ func TestTableOfAnOldServer(t *testing.T) {
 
 // There is no table if the user is not allowed to run COMMAND.
 func TestNoTableTreatsCommandsAsWrites(t *testing.T) {
-	var none *Table
-	if none.Lookup([]byte(request("GET k"))).Reads || none.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
+	var nilTable *Table
+	if nilTable.Lookup([]byte(request("GET k"))).Reads || nilTable.Reissue([]byte(request("BLPOP k 0")), 0) != nil {
 		t.Error("a nil table treats GET as read-only or BLPOP as reissuable")
 	}
 	for _, reply := range []string{"", "-NOPERM\r\n", "*0\r\n", "*1\r\n*0\r\n", "*1\r\n$3\r\nget\r\n", array(array(bulk("get"))), "_\r\n"} {
