@@ -47,7 +47,7 @@ func loopbackInterface(t *testing.T) string {
 	return ""
 }
 
-// An unset variable leaves an empty name, which go-sockaddr matches with any interface.
+// An unset variable leaves an empty name, which go-sockaddr would match against any interface.
 func TestTemplateRejectsEmptyName(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
 		if got, err := expandAddress(address); err == nil {

@@ -22,7 +22,8 @@ func TestRangeBoundsAreInclusive(t *testing.T) {
 		{"drain", "timeout", "-1ns", "0", "1h", "1h1ns"},
 	} {
 		parseValue := func(value string) error {
-			// addresses comes first in the sentinel section, so that any key can be appended.
+			// The sentinel section always needs addresses. The key under test is appended to its
+			// own section.
 			sections := map[string]string{"sentinel": "  addresses: [s1:26379]\n"}
 			sections[c.section] += fmt.Sprintf("  %s: %s\n", c.key, value)
 			text := "listeners: [{address: ':6379', master: m}]\n"

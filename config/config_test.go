@@ -264,7 +264,7 @@ func TestYAMLAliasExpansionIsBounded(t *testing.T) {
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
 		_, err := Parse([]byte("vip:\n- &v "+value+"\n"+strings.Repeat("- *v\n", 10000)), nil)
 		if err == nil || len(err.Error()) > 200 || !strings.Contains(err.Error(), "aliases") {
-			t.Errorf("%.300v", err)
+			t.Errorf("error = %.300v, want a short error about aliases", err)
 		}
 	}
 }

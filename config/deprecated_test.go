@@ -30,7 +30,7 @@ func newServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {
 func TestDeprecatedServerTLSMethodsStillWork(t *testing.T) {
 	s, caFile := newServerTLS(t)
 	if pool, err := s.ClientCAs(); pool != nil || err != nil {
-		t.Errorf("without client_ca_file: %v, %v", pool, err)
+		t.Errorf("ClientCAs without client_ca_file = %v, %v; want nil, nil", pool, err)
 	}
 	s.ClientCAFile = caFile
 	cert, err := s.Certificate()
@@ -71,6 +71,6 @@ func TestDeprecatedLogKeyWhyDuplicatesReason(t *testing.T) {
 	keys.Follow(ctx, zerolog.New(&log).Hook(zerolog.HookFunc(func(*zerolog.Event, zerolog.Level, string) { cancel() })))
 	var event struct{ Reason, Why string }
 	if err := json.NewDecoder(&log).Decode(&event); err != nil || event.Why == "" || event.Why != event.Reason {
-		t.Errorf("%+v, %v", event, err)
+		t.Errorf("log event = %+v, error %v; want the same non-empty text in why and reason", event, err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // badFileErrors maps each file in testdata/bad, one per validation rule, to its exact error text.
-// The password in all files is hunter2, which must not appear in any error.
+// Passwords in these files are hunter2, which must not appear in any error.
 var badFileErrors = map[string]string{
 	"address_map_empty":     `sentinel.address_map[10.0.0.1]: the announced address and the reachable address must not be empty (line 3)`,
 	"address_map_mixed":     `sentinel.address_map[10.0.0.1]: must map a host to a host, or a host:port to a host:port (line 4)`,
@@ -123,7 +123,7 @@ hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 func TestInvalidFilesGiveExactErrors(t *testing.T) {
 	files, err := filepath.Glob("testdata/bad/*.yaml")
 	if err != nil || len(files) != len(badFileErrors) {
-		t.Fatalf("%d files, %d expectations, %v", len(files), len(badFileErrors), err)
+		t.Fatalf("found %d files for %d entries in badFileErrors, error %v", len(files), len(badFileErrors), err)
 	}
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".yaml")

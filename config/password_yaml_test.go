@@ -31,7 +31,7 @@ func TestPasswordParsedAsCommentIsRejected(t *testing.T) {
 			}
 			for _, form := range forms {
 				if _, err := Parse([]byte(form), nil); err == nil || !strings.Contains(err.Error(), "put quotes") || strings.Contains(err.Error(), "hunter") {
-					t.Errorf("%q: %v", form, err)
+					t.Errorf("%q: error = %v, want advice to add quotes, without the password", form, err)
 				}
 			}
 		}
@@ -44,7 +44,7 @@ func TestMisparsedPasswordsAreRejected(t *testing.T) {
 		"redis: {password: a,hunter2}", "redis: {password: a,b,hunter2, username: u}",
 	} {
 		if _, err := Parse([]byte(listenerPrefix+text), nil); err == nil || !strings.Contains(err.Error(), "put quotes") || strings.Contains(err.Error(), "hunter") {
-			t.Errorf("%s: %v", text, err)
+			t.Errorf("%s: error = %v, want advice to add quotes, without the password", text, err)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func TestEmptyPasswordVariableProducesWarning(t *testing.T) {
 	for value, warnings := range map[string]int{"": 1, "set": 0} {
 		t.Setenv("HOLDFAST_LISTEN_PASSWORD", value)
 		if config, err := Load(""); err != nil || len(config.Warnings()) != warnings {
-			t.Errorf("%q: %v\n%v", value, err, config)
+			t.Errorf("HOLDFAST_LISTEN_PASSWORD=%q: Load failed or gave the wrong number of warnings; error %v, config:\n%v", value, err, config)
 		}
 	}
 }

@@ -33,7 +33,7 @@ func TestLagParsesAndAppliesLimits(t *testing.T) {
 	for text, want := range map[string]Lag{"0": {}, "10MB": {Bytes: 1e7}, "5s": {Time: 5e9}, "10MB, 5s": {1e7, 5e9}} {
 		var l Lag
 		if err := l.UnmarshalText([]byte(text)); err != nil || l != want || l.String() != text {
-			t.Errorf("%s: %v, %v", text, l, err)
+			t.Errorf("UnmarshalText(%s) = %v, error %v", text, l, err)
 		}
 	}
 	for _, text := range []string{"", "10MB, 20MB", "5s, 6s", "auto", "-1s", "10MB 5s"} {

@@ -6,7 +6,7 @@ func TestReplicasParsesAndFormats(t *testing.T) {
 	for text, want := range map[string]Replicas{"master": AckMaster, "all": AckAll, "1": 1, "100": 100} {
 		var r Replicas
 		if err := r.UnmarshalText([]byte(text)); err != nil || r != want || r.String() != text {
-			t.Errorf("%s: %d, %v", text, r, err)
+			t.Errorf("UnmarshalText(%s) = %d, error %v", text, r, err)
 		}
 	}
 	for _, text := range []string{"", "0", "-1", "101", "one", "ALL", "1.0"} {

@@ -102,7 +102,7 @@ func TestErrorsOmitMisplacedSecrets(t *testing.T) {
 	} {
 		_, err := Parse([]byte(text), nil)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
-			t.Errorf("%s:\n%v", text, err)
+			t.Errorf("%s:\nerror has the wrong text or contains the secret: %v", text, err)
 		}
 	}
 	if _, err := Parse([]byte("redis: {password_file: /run/secrets/absent}"), nil); err == nil || !strings.Contains(err.Error(), "/run/secrets/absent") {

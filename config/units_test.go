@@ -79,6 +79,6 @@ func TestDurationAndSizeMarshalAsJSONStrings(t *testing.T) {
 		S Size
 	}{Duration(time.Minute), 64 << 10})
 	if err != nil || string(text) != `{"D":"1m","S":"64KiB"}` {
-		t.Errorf("%s, %v", text, err)
+		t.Errorf("json.Marshal = %s, %v; want both values as strings with units", text, err)
 	}
 }

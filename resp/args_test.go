@@ -33,7 +33,7 @@ func TestArgsParsesMultibulkAndInlineRequests(t *testing.T) {
 	} {
 		got := fmt.Sprintf("%q", Args(nil, []byte(in)))
 		if got != fmt.Sprintf("%q", want) {
-			t.Errorf("%q: %s, want %q", in, got, want)
+			t.Errorf("Args(%q) = %s, want %q", in, got, want)
 		}
 	}
 }
@@ -44,7 +44,7 @@ func TestArgsDoNotOverlap(t *testing.T) {
 		args := Args(nil, []byte(in))
 		_ = append(args[0], "xxxxxxxxxxx"...)
 		if string(args[1]) != "b" {
-			t.Errorf("%q: %q", in, args)
+			t.Errorf("%q: appending to the first argument overwrote the second: %q", in, args)
 		}
 		name := Name([]byte(in))
 		_ = append(name, "xxxxxxxxxxx"...)
@@ -109,7 +109,7 @@ func TestNameReturnsFirstArgumentOnceComplete(t *testing.T) {
 			got = string(name)
 		}
 		if got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("Name(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func TestAppendRequestRoundTrips(t *testing.T) {
 		frame := AppendRequest([]byte("before"), words...)[len("before"):]
 		var r Request
 		if n, done, err := r.Scan(frame); n != len(frame) || !done || err != nil {
-			t.Errorf("%q: %d %v %v", frame, n, done, err)
+			t.Errorf("Scan(%q) = %d, %v, %v; want one complete request", frame, n, done, err)
 		}
 		var got []string
 		for _, a := range Args(nil, frame) {

@@ -91,7 +91,7 @@ func BenchmarkReply(b *testing.B) {
 			var r Reply
 			for b.Loop() {
 				if _, done, _ := r.Scan(c.p); !done {
-					b.Fatal("not done")
+					b.Fatal("Scan did not complete the reply")
 				}
 			}
 		})
@@ -114,7 +114,7 @@ func BenchmarkReply(b *testing.B) {
 		var r Reply
 		for b.Loop() {
 			if _, done, _ := r.Scan(p); !done {
-				b.Fatal("not done")
+				b.Fatal("Scan did not complete the reply")
 			}
 		}
 		b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*2000), "ns/element")

@@ -175,14 +175,16 @@ func (g *valueGenerator) take(n int) []byte {
 	return p
 }
 
-// line returns input bytes that may contain CR or LF, but not both.
+// line returns input bytes for a one-line value. They may contain CR or LF, but not both, and never
+// end in CR.
 func (g *valueGenerator) line() []byte {
 	size := g.next() % 40
 	removed := "\r\n"[size%2 : size%2+1]
 	return bytes.TrimSuffix(bytes.ReplaceAll(g.take(size), []byte(removed), nil), []byte("\r"))
 }
 
-// value appends a value to p and returns its type byte.
+// value appends a value to p and returns its type byte. In kinds, N stands for the null bulk string
+// and M for the null array.
 func (g *valueGenerator) value(p []byte, depth int) (_ []byte, kind byte) {
 	const kinds = "+-:_#,($=!" + "*~>%|" + "NM"
 	kind = kinds[g.next()%len(kinds)]
@@ -230,7 +232,7 @@ func FuzzReplyValid(f *testing.F) {
 		want := scanResult{frames: []string{fmt.Sprintf("%c %q", kind, value)}}
 		for _, pieces := range [][][]byte{splitInThree(value, a, b), chunks(value, 1)} {
 			if got := scanReplies(t, pieces...); !reflect.DeepEqual(got, want) {
-				t.Fatalf("%q: %+v", pieces, got)
+				t.Fatalf("pieces %q: got %+v, want one complete frame", pieces, got)
 			}
 		}
 	})

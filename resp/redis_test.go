@@ -109,7 +109,7 @@ func TestRequestMatchesRedis(t *testing.T) {
 		}
 		for _, c := range badCRLFCases {
 			if _, err := s.countReplies(t, []byte(c.in)); (err == errCRLF.Text()) != s.checksCRLF {
-				t.Errorf("%q: %s", c.in, err)
+				t.Errorf("%q: checksCRLF is inconsistent with the server error: %s", c.in, err)
 			}
 		}
 	})
@@ -171,7 +171,7 @@ func TestArgsMatchesRedis(t *testing.T) {
 			line := []byte("ECHO " + word + "\r\n")
 			args := Args(nil, line)
 			if len(args) != 2 {
-				t.Errorf("%q: %q", line, args)
+				t.Errorf("Args(%q) = %q, want 2 arguments", line, args)
 				continue
 			}
 			if s.valkey && strings.Contains(word, "\xff") {
@@ -207,7 +207,7 @@ func TestReplyScansAllRedisTypes(t *testing.T) {
 			}
 			got = strings.Replace(got, "$$>", "$>$", 1) // since Redis 7.2 the push comes after the reply
 			if got != want || result.pending || result.err != "" {
-				t.Fatalf("%q: %s, %+v", out, got, result)
+				t.Fatalf("replies %q: unexpected types %s or scan result %+v", out, got, result)
 			}
 		}
 	})

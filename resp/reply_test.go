@@ -22,7 +22,7 @@ func scanReplies(t testing.TB, pieces ...[]byte) (result scanResult) {
 			if err != nil {
 				var re *ReplyError
 				if !errors.As(err, &re) {
-					t.Fatalf("%T: %v", err, err)
+					t.Fatalf("got %T (%v), want a *ReplyError", err, err)
 				}
 				if _, _, again := r.Scan([]byte("+OK\r\n")); again != err {
 					t.Fatalf("Scan after error %v returned %v, want the same error", err, again)
@@ -31,7 +31,7 @@ func scanReplies(t testing.TB, pieces ...[]byte) (result scanResult) {
 				return result
 			}
 			if !done && n != len(p) || done == r.Pending() {
-				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
+				t.Fatalf("Scan(%q) is inconsistent: n %d, done %v, pending %v", p, n, done, r.Pending())
 			}
 			if !done {
 				minEnd = max(minEnd, offset+int(min(r.Need(), 1<<40)))
@@ -56,18 +56,18 @@ func checkValue(t testing.TB, frame []byte, kind byte) {
 	t.Helper()
 	value := withoutAttributes(frame)
 	if len(value) == 0 || value[0] != kind {
-		t.Fatalf("%q: type %q, value %q", frame, kind, value)
+		t.Fatalf("%q: Type = %q, but the value without attributes is %q", frame, kind, value)
 	}
 	_, isInt := Int(frame)
 	if _, isString := String(frame); isString && isInt || isInt && kind != ':' {
-		t.Fatalf("%q: string %v, int %v", frame, isString, isInt)
+		t.Fatalf("%q: String ok = %v and Int ok = %v do not fit the reply type", frame, isString, isInt)
 	}
 	size := 0
 	for e := range Elements(frame) {
 		size += len(e)
 	}
 	if header := bytes.IndexByte(value, '\n') + 1; size > 0 && header+size != len(value) {
-		t.Fatalf("%q: elements of %d bytes", frame, size)
+		t.Fatalf("%q: the elements total %d bytes, which is not the size of the body", frame, size)
 	}
 }
 
@@ -119,12 +119,12 @@ func TestReplyScansEveryTypeAtAnySplit(t *testing.T) {
 		want := scanResult{frames: []string{fmt.Sprintf("%c %q", c.kind, c.in)}}
 		for pieces := range allSplits([]byte(c.in)) {
 			if result := scanReplies(t, pieces...); !reflect.DeepEqual(result, want) {
-				t.Fatalf("%q as %q: %+v", c.in, pieces, result)
+				t.Fatalf("%q split as %q: got %+v, want one complete frame", c.in, pieces, result)
 			}
 		}
 		for i := 1; i < len(c.in); i++ {
 			if result := scanReplies(t, []byte(c.in[:i])); !result.pending || result.frames != nil {
-				t.Fatalf("%q: %+v", c.in[:i], result)
+				t.Fatalf("truncated reply %q: got %+v, want pending and no frames", c.in[:i], result)
 			}
 		}
 	}
@@ -140,7 +140,7 @@ func TestConsecutiveRepliesAreSeparateFrames(t *testing.T) {
 	}
 	for pieces := range allSplits(all) {
 		if result := scanReplies(t, pieces...); !reflect.DeepEqual(result, want) {
-			t.Fatalf("%q: %+v", pieces, result)
+			t.Fatalf("pieces %q: got %+v, want one frame per reply", pieces, result)
 		}
 	}
 }
@@ -185,7 +185,7 @@ func TestReplyRejectsMalformedInput(t *testing.T) {
 	} {
 		for pieces := range allSplits([]byte(in)) {
 			if result := scanReplies(t, pieces...); result.err != want || result.pending != (want == "") || result.frames != nil {
-				t.Fatalf("%q as %q: %+v", in, pieces, result)
+				t.Fatalf("%q split as %q: unexpected result %+v", in, pieces, result)
 			}
 		}
 	}

@@ -35,7 +35,7 @@ func scanRequests(t testing.TB, r Request, pieces ...[]byte) (result scanResult)
 				return result
 			}
 			if !done && n != len(p) || done && r.Pending() || !done && !r.Pending() {
-				t.Fatalf("%q: n %d, done %v, pending %v", p, n, done, r.Pending())
+				t.Fatalf("Scan(%q) is inconsistent: n %d, done %v, pending %v", p, n, done, r.Pending())
 			}
 			if !done {
 				minEnd = max(minEnd, offset+int(min(r.Need(), 1<<40)))
@@ -63,7 +63,7 @@ func checkArgs(t testing.TB, frame []byte, count int) {
 		t.Fatalf("%q: scanner counted %d arguments, Args returned %q", frame, count, args)
 	}
 	if name := Name(frame); count == 0 && name != nil || count > 0 && (name == nil || !bytes.Equal(name, args[0])) {
-		t.Fatalf("%q: name %q, arguments %q", frame, name, args)
+		t.Fatalf("%q: Name = %q does not match Args = %q", frame, name, args)
 	}
 }
 
@@ -71,10 +71,10 @@ func errorText(t testing.TB, err error) string {
 	t.Helper()
 	var pe *ProtocolError
 	if !errors.As(err, &pe) {
-		t.Fatalf("%T: %v", err, err)
+		t.Fatalf("got %T (%v), want a *ProtocolError", err, err)
 	}
 	if pe.Text() != "-ERR "+err.Error()+"\r\n" {
-		t.Fatalf("text %q, error %q", pe.Text(), err)
+		t.Fatalf("Text = %q, want the error %q as an ERR reply", pe.Text(), err)
 	}
 	return pe.Text()
 }
@@ -233,12 +233,12 @@ func (c requestCase) check(t *testing.T, r Request) {
 			wantErr = "-ERR Protocol error: " + c.err + "\r\n"
 		}
 		if result.err != wantErr || result.pending != c.pending || len(result.frames) != len(c.argCounts) {
-			t.Fatalf("%q as %q: %+v", c.in, pieces, result)
+			t.Fatalf("%q split as %q: unexpected result %+v", c.in, pieces, result)
 		}
 		for i, args := range c.argCounts {
 			wantSummary := fmt.Sprintf(" %d empty=%v ", max(args, 0), args < 0)
 			if !strings.Contains(result.frames[i], wantSummary) {
-				t.Fatalf("%q as %q: %q, want %s", c.in, pieces, result.frames[i], wantSummary)
+				t.Fatalf("%q split as %q: frame = %q, want it to contain %s", c.in, pieces, result.frames[i], wantSummary)
 			}
 		}
 	}
@@ -295,11 +295,11 @@ func TestRequestEnforcesLineLengthLimit(t *testing.T) {
 	for _, c := range longLineCases() {
 		want := scanRequests(t, Request{}, []byte(c.in))
 		if len(want.frames) != len(c.argCounts) || want.pending != c.pending || !strings.Contains(want.err, c.err) || c.err == "" && want.err != "" {
-			t.Errorf("%.20q: %+v", c.in, want)
+			t.Errorf("%.20q: unexpected result %+v", c.in, want)
 		}
 		for _, size := range []int{1, 7, 4096, maxInline, maxInline + 1, maxInline + 2} {
 			if result := scanRequests(t, Request{}, chunks([]byte(c.in), size)...); !reflect.DeepEqual(result, want) {
-				t.Errorf("%.20q in pieces of %d: %+v", c.in, size, result)
+				t.Errorf("%.20q in pieces of %d: result %+v differs from that of unsplit input", c.in, size, result)
 			}
 		}
 	}

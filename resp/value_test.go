@@ -34,12 +34,12 @@ func TestElementsYieldsCompleteTopLevelElements(t *testing.T) {
 			_ = append(e, "xxxxxxxxx"...) // must not overwrite the next element
 		}
 		if fmt.Sprintf("%q", got) != fmt.Sprintf("%q", want) {
-			t.Errorf("%q: %q", in, got)
+			t.Errorf("Elements(%q) yielded unexpected elements %q", in, got)
 		}
 	}
 	for e := range Elements([]byte("*2\r\n:1\r\n:2\r\n")) {
 		if string(e) != ":1\r\n" {
-			t.Errorf("after break: %q", e)
+			t.Errorf("first element = %q, want :1", e)
 		}
 		break
 	}
@@ -73,7 +73,7 @@ func TestStringDecodesOnlyStringAndErrorReplies(t *testing.T) {
 			got = string(s)
 		}
 		if got != want {
-			t.Errorf("%q: %q, want %q", in, got, want)
+			t.Errorf("String(%q) = %q, want %q", in, got, want)
 		}
 	}
 }
@@ -88,12 +88,12 @@ func TestIntDecodesOnlyIntegerReplies(t *testing.T) {
 		"|1\r\n+a\r\n+b\r\n:1234\r\n": 1234,
 	} {
 		if got, ok := Int([]byte(in)); !ok || got != want {
-			t.Errorf("%q: %d, %v", in, got, ok)
+			t.Errorf("Int(%q) = %d, %v", in, got, ok)
 		}
 	}
 	for _, in := range []string{"", ":", ":\r\n", ":x\r\n", ":9223372036854775808\r\n", "+1\r\n", "$1\r\n1\r\n", "_\r\n", "|1\r\n"} {
 		if got, ok := Int([]byte(in)); ok {
-			t.Errorf("%q: %d", in, got)
+			t.Errorf("Int(%q) = %d, want ok = false", in, got)
 		}
 	}
 }
@@ -123,7 +123,7 @@ func TestScanningAndParsingDoNotAllocate(t *testing.T) {
 		},
 	} {
 		if n := testing.AllocsPerRun(100, f); n != 0 {
-			t.Errorf("%s: %v allocations", name, n)
+			t.Errorf("%s: %v allocations, want 0", name, n)
 		}
 	}
 }

@@ -12,16 +12,16 @@ import (
 	"holdfast/resp"
 )
 
-// roundTrip encodes and decodes v, as a handover does.
+// roundTrip encodes and decodes state, as a handover does.
 func roundTrip(t *testing.T, state *State) *State {
 	t.Helper()
 	encoded, err := state.AppendBinary([]byte("before"))
 	if err != nil || !bytes.HasPrefix(encoded, []byte("before")) {
-		t.Fatalf("%q, %v", encoded, err)
+		t.Fatalf("AppendBinary = %q, %v; want the prefix preserved and no error", encoded, err)
 	}
 	decoded := &State{db: 7, unknown: true} // decoding must overwrite existing values
 	if err := decoded.UnmarshalBinary(encoded[len("before"):]); err != nil {
-		t.Fatalf("%v: %x", err, encoded)
+		t.Fatalf("UnmarshalBinary: %v; input %x", err, encoded)
 	}
 	return decoded
 }
@@ -122,7 +122,7 @@ func FuzzState(f *testing.F) {
 	})
 }
 
-// applyAccepted updates v as if the server had accepted cmd.
+// applyAccepted updates state as if the server had accepted cmd.
 func applyAccepted(state *State, cmd []byte) {
 	switch k := KindOf(resp.Name(cmd)); {
 	case k == Plain:

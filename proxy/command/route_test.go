@@ -56,7 +56,8 @@ func TestOnlyNodeIndependentReadsMayUseReplicas(t *testing.T) {
 	})
 }
 
-// Local is false for every command that might be replicated, including unknown ones.
+// Local is false for every command that might be replicated, including unknown ones, and true for
+// the rest.
 func TestReplicatedCommandsAreNotLocal(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
 		for words, replicated := range map[string]bool{"SET k v": true, "GETEX k": true, "BLPOP k 0": true, "EVAL x 0": true, "EVALSHA x 0": true, "FCALL f 0": true,

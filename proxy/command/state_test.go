@@ -9,7 +9,7 @@ import (
 	"holdfast/resp"
 )
 
-// replayLines returns the replay of v, one string per command.
+// replayLines returns the replay of state, one string per command.
 func replayLines(state *State) (list []string) {
 	for _, step := range state.Replay() {
 		rest := step.Cmd
@@ -30,7 +30,7 @@ func replayLines(state *State) (list []string) {
 	return list
 }
 
-// acceptAll applies the commands to v in order, as if the server had accepted them.
+// acceptAll applies the commands to state in order, as if the server had accepted them.
 func acceptAll(state *State, commands ...string) *State {
 	for _, words := range commands {
 		cmd := []byte(request(words))
@@ -170,17 +170,17 @@ func TestSubscriptionsAreCountedByFamily(t *testing.T) {
 		state.Confirm([]byte(kind), []byte("x"))
 	}
 	if !state.Subscribed() || !state.ReceivesPushes() || len(state.subs[familyChannel]) != 1 || len(state.subs[familyPattern]) != 1 || len(state.subs[familyShard]) != 1 {
-		t.Fatalf("%v", state.subs)
+		t.Fatalf("after subscribing twice in each family: subs = %v, want one per family", state.subs)
 	}
 	state.Confirm([]byte("unsubscribe"), []byte("x"))
 	state.Confirm([]byte("unsubscribe"), nil)
 	if len(state.subs[familyChannel]) != 0 || len(state.subs[familyPattern]) != 1 || len(state.subs[familyShard]) != 1 {
-		t.Fatalf("%v", state.subs)
+		t.Fatalf("after UNSUBSCRIBE: subs = %v, want only the pattern and the shard channel", state.subs)
 	}
 	state.Confirm([]byte("sunsubscribe"), []byte("x"))
 	state.Confirm([]byte("punsubscribe"), []byte("x"))
 	if state.Subscribed() || state.ReceivesPushes() {
-		t.Fatalf("%v", state.subs)
+		t.Fatalf("after unsubscribing in every family: subs = %v, want none", state.subs)
 	}
 	state.Confirm(nil, nil) // an empty confirmation must not panic
 }
