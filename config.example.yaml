@@ -3,10 +3,10 @@
 #   holdfast check -c config.example.yaml
 #   holdfast run -c config.example.yaml
 #
-# "key: value" shows the default, if the key has one. "#key: value" is optional.
+# "key: value" shows the default, if the key has one. "#key: value" is an optional key.
 #
 # Durations: 1500ms, 30s, 5m. Sizes: bytes, KB, MB, GB, KiB, MiB, GiB.
-# Addresses: host:port. Listeners, health and Sentinels also accept go-sockaddr
+# Addresses: host:port. Listener, health and Sentinel addresses also accept go-sockaddr
 # templates: '{{ GetInterfaceIP "eth0" }}:6379'.
 # ${NAME} is replaced by that environment variable.
 # Put passwords in single quotes. A password_file has one line and is reread when it
@@ -35,7 +35,7 @@ sentinel:
     - 127.0.0.1:26379
     - 127.0.0.1:26380
     - 127.0.0.1:26381
-  # Login at the Sentinels, if they require one. Without username: the default user.
+  # Login for the Sentinels, if they require one. Without username: the default user.
   #username: holdfast
   #password: secret
   #password_file: /run/secrets/sentinel
@@ -48,22 +48,22 @@ sentinel:
     #server_name: sentinel.internal
   # How often each Sentinel is polled, in case one of its events is lost. 100ms to 1m.
   poll_interval: 1s
-  # Timeout for one dial, query or role check. 50ms to 1m.
+  # Timeout for one connection attempt or query to a Sentinel or node. 50ms to 1m.
   timeout: 1s
-  # Maps announced addresses to reachable ones (NAT, containers): host:port to
+  # Maps addresses that Sentinels announce to reachable ones (NAT, containers): host:port to
   # host:port, or host to host.
   #address_map:
     #10.0.0.1:6379: 192.0.2.1:16379
     #redis-1.internal: 192.0.2.1
 
-# holdfast's own login at the Redis nodes. Used to check their roles, and for clients of
-# listeners with trust or password.
+# The user and password with which holdfast logs in to Redis: to ask nodes for their role,
+# and on behalf of clients of listeners that set trust or password.
 redis:
   # Without username: the default user.
   #username: holdfast
   #password: secret
   #password_file: /run/secrets/redis
-  # TLS to the nodes. Clients in mode tunnel bring their own. All TLS files are PEM, and
+  # TLS to the nodes. Not used for listeners with mode: tunnel. All TLS files are PEM, and
   # are reread when they change.
   #tls:
     #enabled: true
@@ -81,46 +81,48 @@ listeners:
   - address: 127.0.0.1:6379
     # The master's name in Sentinel.
     master: mymaster
-    # master, or replica: only replicas serve this listener. Writes then get -READONLY,
-    # and commands wait for hold.max_wait while there is no replica (docs/replicas.md).
+    # master, or replica: only replicas serve this listener. Writes then get -READONLY, and
+    # commands wait up to hold.max_wait while there is no replica (docs/replicas.md).
     role: master
     # shared: clients share a few connections to the master, and get their own for MULTI,
     #   SUBSCRIBE, blocking commands and the like.
-    # dedicated: each client has its own connection.
-    # tunnel: bytes are forwarded unparsed, and a failover closes the clients. Excludes the
-    #   keys acknowledge, max_unreplicated, redis, password, trust and tls.
+    # dedicated: each client has its own connection to the master.
+    # tunnel: bytes are forwarded unparsed, and a failover closes the clients. Cannot be
+    #   combined with acknowledge, max_unreplicated, redis, password, trust and tls.
     mode: shared
     # Overrides hold.max_wait. Keep it below the client's timeout for Redisson, Lettuce and
     # StackExchange.Redis (docs/compatibility.md#timeouts).
     #max_wait: 2s
-    # Where read-only commands go: master, or replicas (mode shared only).
+    # Where read-only commands go: master, or replicas (needs mode: shared).
     reads: master
-    # session: a connection reads its own writes, and never older data than it has seen.
+    # session: a connection never reads older data than it has written or read.
     #   With role: replica, one replica serves all clients for as long as it is up.
     # eventual: any replica may reply, however stale.
     consistency: session
-    # Do not read from replicas that lag by more: 10MB, 5s (at least 2s) or "10MB, 5s".
+    # Skip replicas that lag by more than this: 10MB, 5s (at least 2s) or "10MB, 5s".
     # 0: read from any replica that the master lists as connected.
     max_lag: 0
-    # Replicas to read from while one of them is usable: hosts, host:port or networks, as
-    # announced by the Sentinels and after sentinel.address_map.
+    # Read only from these replicas while one of them is usable: hosts, host:port or
+    # networks, as announced by the Sentinels and after sentinel.address_map.
     #prefer: [10.0.1.0/24, 10.0.2.5, 10.0.3.5:6379]
     # Do not read from replicas with replica-priority 0, such as those for backups.
     skip_priority_0: false
     # Which nodes must have a write before the client gets its reply (docs/acknowledge.md).
     # master: only the master, so a crash loses unreplicated writes.
-    # A number, or all: that many replicas, or all connected ones. Other clients do not wait.
+    # A number, or all: that many replicas, or all connected ones. A waiting write delays no
+    #   other client.
     acknowledge: master
-    # After this, the write gets -UNCERTAIN: executed, but maybe not replicated. 50ms to 1m.
+    # After waiting this long, a write gets -UNCERTAIN: executed, but maybe not replicated.
+    # 50ms to 1m.
     acknowledge_timeout: 1s
     # What writes do once the master has had too few replicas for acknowledge_timeout.
     # refuse: they get -NOREPLICAS and are not executed.
-    # continue: the master's reply is enough.
+    # continue: clients get their replies without waiting for replicas.
     acknowledge_without: refuse
     # Writes get -NOREPLICAS while an earlier write has been unreplicated for longer than
     # this, which limits what a crash can lose. 50ms to 1m. Default: no limit.
     #max_unreplicated: 500ms
-    # Overrides the top-level redis login.
+    # Overrides the user and password of the top-level redis section.
     #redis:
       #username: app
       #password: secret
@@ -128,8 +130,9 @@ listeners:
     # Password that clients send to holdfast. Default: clients use their Redis logins.
     #password: secret
     #password_file: /run/secrets/clients
-    # true: clients need no password and act as holdfast's Redis user, or without one as
-    # the user of its certificate (tls-auth-clients-user). Excludes password.
+    # true: clients need no password. They act as the user in the redis section or, without
+    # one, as the user of holdfast's certificate (tls-auth-clients-user). Cannot be combined
+    # with password.
     trust: false
     # TLS from clients.
     #tls:
@@ -141,14 +144,15 @@ listeners:
 
 # Commands are held (they wait) while there is no master.
 hold:
-  # After this, a command gets -MASTERDOWN and is not executed. 0 (no waiting) to 1h.
+  # After waiting this long, a command gets -MASTERDOWN and is not executed.
+  # 0 (no waiting) to 1h.
   # auto: 30s, or the Sentinels' down-after-milliseconds plus 15s if that is longer.
-  # Commands that only lack a connection to a known master may wait at least sentinel.timeout.
+  # While holdfast is connecting to a known master, the limit is at least sentinel.timeout.
   max_wait: auto
   # Limit on the held commands of all clients; at least 64KiB. Above it, the clients with
-  # the most get -MASTERDOWN. The same limit applies separately to unread replies, and to
-  # client state (subscriptions, transactions, partial commands); exceeding those closes
-  # the clients with the most.
+  # the most held bytes get -MASTERDOWN. The same limit applies separately to unread
+  # replies, and to client state (subscriptions, transactions, partial commands); there, the
+  # clients that use the most are closed.
   max_bytes: 256MiB
 
 # See docs/failover.md#settings.
@@ -159,22 +163,23 @@ failover:
   #   Sentinel that leads the failover dies in that second.
   release: confirmed
   # Commands are held once the Sentinels elect a failover leader. If no replica is promoted
-  # within this time and the old master still has its role, it serves again. 100ms to 10m.
+  # within this time and the old master is still a master, it gets commands again.
+  # 100ms to 10m.
   fence_timeout: 5s
   # What to do if a master's data does not continue the previous master's: it restarted
-  # empty or from an old snapshot, or belongs to another replication group.
+  # empty or from an old snapshot, or has an unrelated data set.
   # warn: serve it, and report it in the log, metrics and status.
   # require: serve no client until a master has the previous data, or until holdfast is
-  #   reloaded or restarted with warn.
+  #   reloaded or restarted with lineage: warn.
   lineage: warn
   # true: hold commands whenever fewer Sentinels than the quorum respond.
-  # false: only if the master has also lost its replicas.
+  # false: hold them only if the master has also lost its replicas.
   require_quorum: false
   # true: after a failover, make the old master a replica and close its clients without
-  # waiting for Sentinel, so that it takes fewer writes that would be lost. Uses the redis
-  # login. It is done only if all responding Sentinels name the new master in a newer epoch,
-  # no failover is running, the old master has not restarted, and the new master continues
-  # its data. Otherwise holdfast only reports the old master.
+  # waiting for Sentinel, so that it takes fewer writes that would be lost. Uses the login
+  # in the redis section. Done only if all responding Sentinels name the new master with a
+  # newer config-epoch, no failover is running, the old master has not restarted, and the
+  # new master continues its data. Otherwise holdfast only reports the old master.
   demote_old_master: false
   # What blocking commands that change data (BLPOP, BLMOVE, XREADGROUP BLOCK) do if the
   # master is lost.
@@ -184,7 +189,7 @@ failover:
   reissue_blocking: true
 
 limits:
-  # Clients of all listeners, 1 to 1000000. See docs/operating.md#open-files.
+  # Total for all listeners, 1 to 1000000. See docs/operating.md#open-files.
   max_clients: 10000
   # Unread replies per client. Above it, holdfast stops reading that client's replies from
   # Redis. 4KiB to 1GiB.
@@ -192,7 +197,7 @@ limits:
   # Unanswered commands retained per client, to resend after a failover where that is
   # safe. Larger commands are not resent. 4KiB to 1GiB.
   replay_bytes: 1MiB
-  # Event loops, up to 256. 0: one for up to 3 cores, else one per two cores, at most 4.
+  # Event loops (worker threads), up to 256. 0 means one per two cores, from 1 to 4.
   loops: 0
 
 # Shutdown on SIGTERM (docs/operating.md#stopping).
@@ -202,17 +207,18 @@ drain:
 
 # Passing clients to a new process (docs/reload.md) or to another machine (docs/vip.md).
 handover:
-  # How long the old process relays TLS clients and serves clients that it could not hand
-  # over. Then they must reconnect. 0 to 168h.
+  # How long after a reload the old process still relays for TLS clients and serves clients
+  # that it could not hand over. Then they must reconnect. 0 to 168h.
   linger: 1h
-  # Where this machine listens for its peers. If set on all machines, client connections
-  # migrate with a virtual address in a planned move. Default: they are closed.
+  # Where this machine listens for the other holdfast machines. If set on all machines,
+  # client connections migrate with a virtual address in a planned move. Default: they are
+  # closed.
   #address: '{{ GetInterfaceIP "eth0" }}:9122'
   # handover.address of all machines; may include this one.
   #peers: [10.0.0.1:9122, 10.0.0.2:9122]
   # CA for the peers' certificates. Required, because client passwords are transferred.
   #ca_file: /etc/holdfast/nodes-ca.pem
-  # Server and client certificate, valid for this machine's host in peers.
+  # One certificate for both server and client use, valid for this machine's host in peers.
   #cert_file: /etc/holdfast/node.pem
   #key_file: /etc/holdfast/node.key
 
@@ -234,12 +240,12 @@ health:
     #addresses: [10.0.0.100]
     # 1 to 255, unique on the network.
     #router_id: 51
-    # Per machine; the highest owns the addresses. 1 to 254, or 255 for one machine that
-    # takes them immediately at startup. Default: 100.
+    # Per machine; the one with the highest owns the addresses. 1 to 254, or 255 for one
+    # machine that takes them immediately at startup. Default: 100.
     #priority: 100
-    # How often the owner sends an advert (heartbeat). A backup takes over after just over
-    # three missed ones. Version 2: whole seconds, up to 255s. Version 3: steps of 10ms, up
-    # to 40.95s. Below 1s, a crash can briefly leave two owners. Default: 1s.
+    # How often the owner sends an advert (heartbeat). Another machine takes over shortly
+    # after three missed adverts. Version 2: whole seconds, up to 255s. Version 3: steps of
+    # 10ms, up to 40.95s. Below 1s, a crash can briefly leave two owners. Default: 1s.
     #advert_interval: 1s
     # VRRP version: 2, or 3 for IPv6 and shorter intervals. Default: 2.
     #version: 2
@@ -253,18 +259,20 @@ health:
     #peers: [10.0.0.1, 10.0.0.2]
     # Take the addresses from a working owner with a lower priority. Default: true.
     #preempt: true
-    # How long a returning machine waits before that. 0 to 1000s; needs preempt. Default: 0s.
+    # How long a returning machine waits before it preempts. 0 to 1000s; needs preempt.
+    # Default: 0s.
     #preempt_delay: 0s
-    # Added to the priority, up to 254, once the Redis master has been on this machine for
-    # 10s. Needs preempt. Default: 0.
+    # Added to the priority (the sum is capped at 254) once the Redis master has been on
+    # this machine for 10s. Needs preempt. Default: 0.
     #prefer_local_master: 50
     # Checksum sent in version 3 over IPv4; both are accepted. pseudo (default): RFC 5798,
     # which every keepalived accepts. plain: RFC 9568.
     #checksum: pseudo
     # Commands to run on entering each VRRP state, as a string or a list. They run without
-    # a shell, as holdfast's user, for at most 10s. Of several changes during a run, only
-    # the last is notified. Their environment is PATH and HOLDFAST_VIP_STATE (MASTER, BACKUP,
-    # FAULT, STOP), _WHY, _NAME, _PRIORITY, _INTERFACE, _ROUTER_ID and _ADDRESSES.
+    # a shell, as holdfast's user, for at most 10s. If the state changes several times while
+    # one runs, only the last state's command follows. Their environment is PATH and
+    # HOLDFAST_VIP_STATE (MASTER, BACKUP, FAULT, STOP), _WHY, _NAME, _PRIORITY, _INTERFACE,
+    # _ROUTER_ID and _ADDRESSES.
     #notify_master: /usr/local/bin/notify master
     #notify_backup: [/usr/local/bin/notify, backup]
     #notify_fault: /usr/local/bin/notify fault
@@ -278,5 +286,5 @@ log:
   level: info
   # json, console, or auto: console on a terminal, otherwise json.
   format: auto
-  # Threshold for "holdfast slowlog". 0 disables it.
+  # "holdfast slowlog" lists commands slower than this. 0 disables it.
   slow_commands: 100ms
