@@ -29,8 +29,8 @@ func (e endpoint) overlaps(o endpoint) bool {
 
 // resolveListenAddress expands and validates a listen address in place. For an invalid address it
 // returns the zero endpoint, which overlaps with nothing.
-func (d *loader) resolveListenAddress(key string, address *string) endpoint {
-	e, _ := d.resolveAddress(key, address)
+func (ld *loader) resolveListenAddress(key string, address *string) endpoint {
+	e, _ := ld.resolveAddress(key, address)
 	if ip, err := netip.ParseAddr(e.host); err == nil && ip.IsUnspecified() {
 		e.host = ""
 	}
@@ -38,29 +38,29 @@ func (d *loader) resolveListenAddress(key string, address *string) endpoint {
 }
 
 // resolveDialAddress expands and validates a dial address in place.
-func (d *loader) resolveDialAddress(key string, address *string) (endpoint, bool) {
-	e, ok := d.resolveAddress(key, address)
+func (ld *loader) resolveDialAddress(key string, address *string) (endpoint, bool) {
+	e, ok := ld.resolveAddress(key, address)
 	switch {
 	case !ok:
 	case e.host == "":
-		d.errorf(key, "%q has no host; write host:port", *address)
+		ld.errorf(key, "%q has no host; write host:port", *address)
 	case e.port == 0:
-		d.errorf(key, "%q has an invalid port; use 1 to 65535", *address)
+		ld.errorf(key, "%q has an invalid port; use 1 to 65535", *address)
 	default:
 		return e, true
 	}
 	return e, false
 }
 
-func (d *loader) resolveAddress(key string, address *string) (endpoint, bool) {
+func (ld *loader) resolveAddress(key string, address *string) (endpoint, bool) {
 	resolved, err := expandAddress(*address)
 	if err != nil {
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 		return endpoint{}, false
 	}
 	e, err := parseAddress(resolved)
 	if err != nil {
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 		return endpoint{}, false
 	}
 	*address = resolved
@@ -122,15 +122,15 @@ func selectsByEmptyName(text string) (empty bool) {
 
 // decodeIP sets ip from an IP address, a template that yields one, or a CIDR whose prefix length is
 // ignored. Empty text leaves ip unchanged.
-func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
+func (ld *loader) decodeIP(key, text string, ip *netip.Addr) {
 	expanded, err := expandTemplate(text)
 	if err != nil {
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 		return
 	}
 	if expanded == "" {
 		if text != "" {
-			d.errorf(key, "%q matches no address on this machine", text)
+			ld.errorf(key, "%q matches no address on this machine", text)
 		}
 		return
 	}
@@ -139,7 +139,7 @@ func (d *loader) decodeIP(key, text string, ip *netip.Addr) {
 		parsed, err = prefix.Addr(), nil
 	}
 	if err != nil || parsed.Zone() != "" {
-		d.errorf(key, "%q is not an IP address", expanded)
+		ld.errorf(key, "%q is not an IP address", expanded)
 		return
 	}
 	*ip = parsed.Unmap()

@@ -10,67 +10,67 @@ import (
 
 // check reports values that are out of range, missing or contradictory. It also resolves addresses,
 // so that duplicates are detected regardless of spelling.
-func (d *loader) check() {
-	d.checkSentinel()
-	d.checkLogin("redis.", d.Redis.Login)
-	d.checkClientTLS("redis.tls", &d.Redis.TLS)
-	bound := d.checkListeners()
-	d.checkHealth(bound)
-	d.checkVIPs()
-	d.checkHandover(bound)
+func (ld *loader) check() {
+	ld.checkSentinel()
+	ld.checkLogin("redis.", ld.Redis.Login)
+	ld.checkClientTLS("redis.tls", &ld.Redis.TLS)
+	bound := ld.checkListeners()
+	ld.checkHealth(bound)
+	ld.checkVIPs()
+	ld.checkHandover(bound)
 
-	checkOneOf(d, "failover.release", d.Failover.Release, Confirmed, Promoted)
-	checkOneOf(d, "failover.lineage", d.Failover.Lineage, LineageWarn, LineageRequire)
-	checkOneOf(d, "log.level", d.Log.Level, "debug", "info", "warn", "error")
-	checkOneOf(d, "log.format", d.Log.Format, "auto", "json", "console")
+	checkOneOf(ld, "failover.release", ld.Failover.Release, Confirmed, Promoted)
+	checkOneOf(ld, "failover.lineage", ld.Failover.Lineage, LineageWarn, LineageRequire)
+	checkOneOf(ld, "log.level", ld.Log.Level, "debug", "info", "warn", "error")
+	checkOneOf(ld, "log.format", ld.Log.Format, "auto", "json", "console")
 
-	checkRange(d, "log.slow_commands", d.Log.Slow, 0, Duration(time.Hour))
-	if d.Hold.MaxWait != Auto {
-		checkRange(d, "hold.max_wait", d.Hold.MaxWait, 0, Duration(time.Hour))
+	checkRange(ld, "log.slow_commands", ld.Log.Slow, 0, Duration(time.Hour))
+	if ld.Hold.MaxWait != Auto {
+		checkRange(ld, "hold.max_wait", ld.Hold.MaxWait, 0, Duration(time.Hour))
 	}
-	checkRange(d, "hold.max_bytes", d.Hold.MaxBytes, 64<<10, 1<<40)
-	checkRange(d, "failover.fence_timeout", d.Failover.FenceTimeout, Duration(100*time.Millisecond), Duration(10*time.Minute))
-	checkRange(d, "limits.max_clients", d.Limits.MaxClients, 1, 1_000_000)
-	checkRange(d, "limits.client_buffer", d.Limits.ClientBuffer, 4<<10, 1<<30)
-	checkRange(d, "limits.replay_bytes", d.Limits.ReplayBytes, 4<<10, 1<<30)
-	checkRange(d, "limits.loops", d.Limits.Loops, 0, 256)
-	checkRange(d, "drain.timeout", d.Drain.Timeout, 0, Duration(time.Hour))
-	checkRange(d, "handover.linger", d.Handover.Linger, 0, Duration(7*24*time.Hour))
+	checkRange(ld, "hold.max_bytes", ld.Hold.MaxBytes, 64<<10, 1<<40)
+	checkRange(ld, "failover.fence_timeout", ld.Failover.FenceTimeout, Duration(100*time.Millisecond), Duration(10*time.Minute))
+	checkRange(ld, "limits.max_clients", ld.Limits.MaxClients, 1, 1_000_000)
+	checkRange(ld, "limits.client_buffer", ld.Limits.ClientBuffer, 4<<10, 1<<30)
+	checkRange(ld, "limits.replay_bytes", ld.Limits.ReplayBytes, 4<<10, 1<<30)
+	checkRange(ld, "limits.loops", ld.Limits.Loops, 0, 256)
+	checkRange(ld, "drain.timeout", ld.Drain.Timeout, 0, Duration(time.Hour))
+	checkRange(ld, "handover.linger", ld.Handover.Linger, 0, Duration(7*24*time.Hour))
 }
 
-func (d *loader) checkSentinel() {
-	s := &d.Sentinel
+func (ld *loader) checkSentinel() {
+	s := &ld.Sentinel
 	if len(s.Addresses) == 0 {
-		d.errorf("sentinel.addresses", "at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
+		ld.errorf("sentinel.addresses", "at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
 	}
 	seen := make(map[endpoint]int)
 	for i := range s.Addresses {
 		key := elementPath("sentinel.addresses", i)
-		e, ok := d.resolveDialAddress(key, &s.Addresses[i])
+		e, ok := ld.resolveDialAddress(key, &s.Addresses[i])
 		if !ok {
 			continue
 		}
 		if first, duplicate := seen[e]; duplicate {
-			d.errorf(key, "%q is a duplicate of %s", s.Addresses[i], elementPath("sentinel.addresses", first))
+			ld.errorf(key, "%q is a duplicate of %s", s.Addresses[i], elementPath("sentinel.addresses", first))
 			continue
 		}
 		seen[e] = i
 	}
-	d.checkLogin("sentinel.", s.Login)
-	d.checkClientTLS("sentinel.tls", &s.TLS)
-	checkRange(d, "sentinel.poll_interval", s.PollInterval, Duration(100*time.Millisecond), Duration(time.Minute))
-	checkRange(d, "sentinel.timeout", s.Timeout, Duration(50*time.Millisecond), Duration(time.Minute))
+	ld.checkLogin("sentinel.", s.Login)
+	ld.checkClientTLS("sentinel.tls", &s.TLS)
+	checkRange(ld, "sentinel.poll_interval", s.PollInterval, Duration(100*time.Millisecond), Duration(time.Minute))
+	checkRange(ld, "sentinel.timeout", s.Timeout, Duration(50*time.Millisecond), Duration(time.Minute))
 	for _, announced := range slices.Sorted(maps.Keys(s.AddressMap)) {
-		d.checkAddressMapEntry(announced, s.AddressMap[announced])
+		ld.checkAddressMapEntry(announced, s.AddressMap[announced])
 	}
 }
 
 // checkAddressMapEntry checks that an entry maps either a host to a host (for any port) or a
 // host:port to a host:port.
-func (d *loader) checkAddressMapEntry(announced, reachable string) {
+func (ld *loader) checkAddressMapEntry(announced, reachable string) {
 	key := entryPath("sentinel.address_map", announced)
 	if announced == "" || reachable == "" {
-		d.errorf(key, "the announced address and the reachable address must not be empty")
+		ld.errorf(key, "the announced address and the reachable address must not be empty")
 		return
 	}
 	_, announcedErr := parseHost(announced)
@@ -81,7 +81,7 @@ func (d *loader) checkAddressMapEntry(announced, reachable string) {
 	for _, address := range []string{announced, reachable} {
 		e, err := parseAddress(address)
 		if err != nil || e.host == "" || e.port == 0 {
-			d.errorf(key, "must map a host to a host, or a host:port to a host:port")
+			ld.errorf(key, "must map a host to a host, or a host:port to a host:port")
 			return
 		}
 	}
@@ -89,9 +89,9 @@ func (d *loader) checkAddressMapEntry(announced, reachable string) {
 
 // checkLogin checks that a username comes with a password. A password without a username is for the
 // default user.
-func (d *loader) checkLogin(prefix string, l Login) {
+func (ld *loader) checkLogin(prefix string, l Login) {
 	if l.Username != "" && !hasPassword(l) {
-		d.errorf(prefix+"username", "is set without a password")
+		ld.errorf(prefix+"username", "is set without a password")
 	}
 }
 
@@ -99,78 +99,78 @@ func (d *loader) checkLogin(prefix string, l Login) {
 func hasPassword(l Login) bool { return l.Password != "" || l.PasswordFile != "" }
 
 // checkListeners validates all listeners and returns their addresses.
-func (d *loader) checkListeners() (bound []endpoint) {
-	if len(d.Listeners) == 0 {
-		d.errorf("listeners", "at least one is required; add one here or set HOLDFAST_MASTER")
+func (ld *loader) checkListeners() (bound []endpoint) {
+	if len(ld.Listeners) == 0 {
+		ld.errorf("listeners", "at least one is required; add one here or set HOLDFAST_MASTER")
 	}
-	for i := range d.Listeners {
-		l := &d.Listeners[i]
+	for i := range ld.Listeners {
+		l := &ld.Listeners[i]
 		key := listenerKey(i, "address")
-		e := d.resolveListenAddress(key, &l.Address)
-		d.checkPortConflict(key, l.Address, e, bound)
+		e := ld.resolveListenAddress(key, &l.Address)
+		ld.checkPortConflict(key, l.Address, e, bound)
 		bound = append(bound, e)
-		d.checkListener(i, l)
-		d.checkReplicaSelection(i, l)
+		ld.checkListener(i, l)
+		ld.checkReplicaSelection(i, l)
 	}
 	return bound
 }
 
 // checkReplicaSelection checks that all replica listeners of a master have the same selection
 // criteria, because one replica serves them all.
-func (d *loader) checkReplicaSelection(i int, l *Listener) {
-	first := slices.IndexFunc(d.Listeners, func(o Listener) bool { return o.Role == RoleReplica && o.Master == l.Master })
-	if o := d.Listeners[max(first, 0)]; l.Role == RoleReplica && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
-		d.errorf(listenerKey(i, "role"), "this listener and listeners[%d] use the same replica, so they need the same max_lag, prefer and skip_priority_0", first)
+func (ld *loader) checkReplicaSelection(i int, l *Listener) {
+	first := slices.IndexFunc(ld.Listeners, func(o Listener) bool { return o.Role == RoleReplica && o.Master == l.Master })
+	if o := ld.Listeners[max(first, 0)]; l.Role == RoleReplica && (o.MaxLag != l.MaxLag || o.SkipPriority0 != l.SkipPriority0 || !slices.Equal(o.Prefer, l.Prefer)) {
+		ld.errorf(listenerKey(i, "role"), "this listener and listeners[%d] use the same replica, so they need the same max_lag, prefer and skip_priority_0", first)
 	}
 }
 
-func (d *loader) checkListener(i int, l *Listener) {
+func (ld *loader) checkListener(i int, l *Listener) {
 	masterPath := listenerKey(i, "master")
 	if l.Master == "" {
-		d.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
+		ld.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
 	}
 	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-		d.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character", l.Master)
+		ld.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character", l.Master)
 	}
-	checkOneOf(d, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
-	checkOneOf(d, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
-	checkOneOf(d, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
-	checkOneOf(d, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)
+	checkOneOf(ld, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
+	checkOneOf(ld, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
+	checkOneOf(ld, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
+	checkOneOf(ld, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)
 	if l.Reads == FromReplicas && l.Mode != Shared {
-		d.errorf(listenerKey(i, "reads"), "reading from replicas requires mode: shared")
+		ld.errorf(listenerKey(i, "reads"), "reading from replicas requires mode: shared")
 	}
 	if l.Role == RoleReplica && (l.Acknowledge != AckMaster || l.MaxUnreplicated != 0) {
-		d.errorf(listenerKey(i, "role"), "replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes")
+		ld.errorf(listenerKey(i, "role"), "replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes")
 	}
-	d.checkLogin(listenerKey(i, "redis."), l.Redis)
-	d.checkServerTLS(listenerKey(i, "tls"), l.TLS)
+	ld.checkLogin(listenerKey(i, "redis."), l.Redis)
+	ld.checkServerTLS(listenerKey(i, "tls"), l.TLS)
 	if l.MaxWait != nil && *l.MaxWait != Auto {
-		checkRange(d, listenerKey(i, "max_wait"), *l.MaxWait, 0, Duration(time.Hour))
+		checkRange(ld, listenerKey(i, "max_wait"), *l.MaxWait, 0, Duration(time.Hour))
 	}
-	checkRange(d, listenerKey(i, "acknowledge_timeout"), l.AcknowledgeTimeout, Duration(50*time.Millisecond), Duration(time.Minute))
-	checkOneOf(d, listenerKey(i, "acknowledge_without"), l.AcknowledgeWithout, Refuse, Continue)
+	checkRange(ld, listenerKey(i, "acknowledge_timeout"), l.AcknowledgeTimeout, Duration(50*time.Millisecond), Duration(time.Minute))
+	checkOneOf(ld, listenerKey(i, "acknowledge_without"), l.AcknowledgeWithout, Refuse, Continue)
 	if l.MaxUnreplicated != 0 {
-		checkRange(d, listenerKey(i, "max_unreplicated"), l.MaxUnreplicated, Duration(50*time.Millisecond), Duration(time.Minute))
+		checkRange(ld, listenerKey(i, "max_unreplicated"), l.MaxUnreplicated, Duration(50*time.Millisecond), Duration(time.Minute))
 	}
 	if l.Mode == Tunnel {
-		d.checkTunnel(i, l)
+		ld.checkTunnel(i, l)
 		return
 	}
 	trustPath := listenerKey(i, "trust")
 	switch {
 	case l.Trust && (l.Password != "" || l.PasswordFile != ""):
-		d.errorf(trustPath, "cannot be combined with a listener password; either trust the clients or require a password")
-	case l.Trust && !hasPassword(d.LoginFor(*l)) && d.Redis.TLS.CertFile == "":
-		d.errorf(trustPath, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
+		ld.errorf(trustPath, "cannot be combined with a listener password; either trust the clients or require a password")
+	case l.Trust && !hasPassword(ld.LoginFor(*l)) && ld.Redis.TLS.CertFile == "":
+		ld.errorf(trustPath, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
 	}
 }
 
 // checkTunnel rejects settings that require parsing the protocol.
-func (d *loader) checkTunnel(i int, l *Listener) {
+func (ld *loader) checkTunnel(i int, l *Listener) {
 	reject := func(name string, isSet bool) {
 		if isSet {
-			d.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without parsing them")
+			ld.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without parsing them")
 		}
 	}
 	reject("redis", l.Redis != (Login{}))
@@ -182,19 +182,19 @@ func (d *loader) checkTunnel(i int, l *Listener) {
 	reject("max_unreplicated", l.MaxUnreplicated != 0)
 }
 
-func (d *loader) checkHealth(bound []endpoint) {
-	if d.Health.Address == "" {
+func (ld *loader) checkHealth(bound []endpoint) {
+	if ld.Health.Address == "" {
 		return
 	}
-	e := d.resolveListenAddress("health.address", &d.Health.Address)
-	d.checkPortConflict("health.address", d.Health.Address, e, bound)
+	e := ld.resolveListenAddress("health.address", &ld.Health.Address)
+	ld.checkPortConflict("health.address", ld.Health.Address, e, bound)
 }
 
 // checkPortConflict checks that e does not overlap with a listener address in bound.
-func (d *loader) checkPortConflict(key, address string, e endpoint, bound []endpoint) {
+func (ld *loader) checkPortConflict(key, address string, e endpoint, bound []endpoint) {
 	for i := range bound {
 		if e.overlaps(bound[i]) {
-			d.errorf(key, "%q conflicts with %s, %q", address, listenerKey(i, "address"), d.Listeners[i].Address)
+			ld.errorf(key, "%q conflicts with %s, %q", address, listenerKey(i, "address"), ld.Listeners[i].Address)
 		}
 	}
 }

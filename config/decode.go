@@ -18,59 +18,59 @@ import (
 // decode decodes n, which appears on the given line, into v, which contains the default. A null
 // keeps the default and counts as unset. The types in Config are not recursive, so a
 // self-referencing anchor cannot cause infinite recursion.
-func (d *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
+func (ld *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	if isNull(n) {
 		return
 	}
-	d.origin[key] = lineLabel(line)
+	ld.origin[key] = lineLabel(line)
 	if v.Kind() == reflect.Pointer { // an optional key, where nil means unset
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
 	switch t := v.Addr().Interface().(type) {
 	case *netip.Addr: // its UnmarshalText supports no templates and has errors unsuitable for operators
-		if text, ok := d.expandedText(key, n); ok {
-			d.decodeIP(key, text, t)
+		if text, ok := ld.expandedText(key, n); ok {
+			ld.decodeIP(key, text, t)
 		}
 		return
 	case *Command:
-		d.noExpand = true // variables are left for the command's own shell
-		defer func() { d.noExpand = false }()
+		ld.noExpand = true // variables are left for the command's own shell
+		defer func() { ld.noExpand = false }()
 		if n.Kind == yaml.ScalarNode {
-			if text, ok := d.scalarText(key, n); ok {
+			if text, ok := ld.scalarText(key, n); ok {
 				*t = strings.Fields(text)
 			}
 			return
 		}
 	case encoding.TextUnmarshaler:
-		if text, ok := d.expandedText(key, n); ok {
+		if text, ok := ld.expandedText(key, n); ok {
 			if err := t.UnmarshalText([]byte(text)); err != nil {
-				d.errorf(key, "%v", err)
+				ld.errorf(key, "%v", err)
 			}
 		}
 		return
 	}
 	switch v.Kind() {
 	case reflect.Struct:
-		d.decodeStruct(key, n, v)
+		ld.decodeStruct(key, n, v)
 	case reflect.Slice:
-		d.decodeList(key, n, v)
+		ld.decodeList(key, n, v)
 	case reflect.Map:
-		d.decodeMap(key, n, v)
+		ld.decodeMap(key, n, v)
 	case reflect.String:
-		if text, ok := d.expandedText(key, n); ok {
+		if text, ok := ld.expandedText(key, n); ok {
 			v.SetString(text)
 		}
 	case reflect.Bool:
-		if d.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
-			d.errorf(key, "must be true or false")
+		if ld.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
+			ld.errorf(key, "must be true or false")
 		}
 	case reflect.Int:
-		if d.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
-			d.errorf(key, "must be a whole number")
+		if ld.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
+			ld.errorf(key, "must be a whole number")
 		}
 	}
 }
@@ -79,51 +79,51 @@ func isNull(n *yaml.Node) bool {
 	return n.Kind == yaml.ScalarNode && n.ShortTag() == "!!null" && n.Anchor == ""
 }
 
-func (d *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
+func (ld *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 	names, fields := yamlFields(v)
-	d.forEachKey(key, n, func(name, value *yaml.Node) {
+	ld.forEachKey(key, n, func(name, value *yaml.Node) {
 		path := fieldPath(key, name.Value)
-		d.keyLines[path] = name.Line
+		ld.keyLines[path] = name.Line
 		switch field, known := fields[name.Value]; {
 		case known && field.Type() == reflect.TypeFor[Secret]():
-			d.decodePassword(path, name, value, field.Addr().Interface().(*Secret))
+			ld.decodePassword(path, name, value, field.Addr().Interface().(*Secret))
 		case known:
-			d.decode(path, name.Line, value, field)
+			ld.decode(path, name.Line, value, field)
 		case fields["password"].IsValid() && !strings.Contains(name.Value, ":") && splitsPassword(n, name):
-			d.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
+			ld.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
 		default:
-			d.origin[path] = lineLabel(name.Line)
-			d.errorf(path, "unknown key; valid keys here: %s", strings.Join(names, ", "))
+			ld.origin[path] = lineLabel(name.Line)
+			ld.errorf(path, "unknown key; valid keys here: %s", strings.Join(names, ", "))
 		}
 	})
 }
 
-func (d *loader) decodeMap(key string, n *yaml.Node, v reflect.Value) {
+func (ld *loader) decodeMap(key string, n *yaml.Node, v reflect.Value) {
 	v.Set(reflect.MakeMap(v.Type()))
-	d.forEachKey(key, n, func(name, value *yaml.Node) {
+	ld.forEachKey(key, n, func(name, value *yaml.Node) {
 		element := reflect.New(v.Type().Elem()).Elem()
 		entry := name.Value
 		if variableRef.MatchString(entry) {
-			d.origin[entryPath(key, entry)] = lineLabel(name.Line)
-			entry, _ = d.expandedText(entryPath(key, entry), name)
+			ld.origin[entryPath(key, entry)] = lineLabel(name.Line)
+			entry, _ = ld.expandedText(entryPath(key, entry), name)
 		}
 		path := entryPath(key, entry)
 		if v.MapIndex(reflect.ValueOf(entry)).IsValid() {
-			d.errorf(path, "duplicate key, set again on line %d", name.Line)
+			ld.errorf(path, "duplicate key, set again on line %d", name.Line)
 		}
-		d.decode(path, name.Line, value, element)
+		ld.decode(path, name.Line, value, element)
 		v.SetMapIndex(reflect.ValueOf(entry), element)
 	})
 }
 
-func (d *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
+func (ld *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 	if n.Kind != yaml.SequenceNode {
-		d.errorf(key, "must be a list")
+		ld.errorf(key, "must be a list")
 		return
 	}
 	v.Set(reflect.MakeSlice(v.Type(), len(n.Content), len(n.Content)))
 	for i, item := range n.Content {
-		if d.valueCount++; d.valueCount > maxValues {
+		if ld.valueCount++; ld.valueCount > maxValues {
 			return
 		}
 		switch element := v.Index(i).Addr().Interface().(type) {
@@ -132,20 +132,20 @@ func (d *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 		case *VIP:
 			*element = DefaultVIP()
 		}
-		d.decode(elementPath(key, i), item.Line, item, v.Index(i))
+		ld.decode(elementPath(key, i), item.Line, item, v.Index(i))
 	}
 }
 
 // forEachKey calls visit for each key of the mapping n. It reports duplicate and non-scalar keys as
 // errors.
-func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
+func (ld *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
 	if n.Kind != yaml.MappingNode {
-		d.errorf(key, "must be a mapping (key: value pairs)")
+		ld.errorf(key, "must be a mapping (key: value pairs)")
 		return
 	}
 	firstLine := make(map[string]int)
 	for i := 0; i < len(n.Content); i += 2 {
-		if d.valueCount++; d.valueCount > maxValues {
+		if ld.valueCount++; ld.valueCount > maxValues {
 			return
 		}
 		name, value := n.Content[i], n.Content[i+1]
@@ -153,11 +153,11 @@ func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *ya
 		switch line := firstLine[name.Value]; {
 		case name.Kind != yaml.ScalarNode:
 			path = fieldPath(key, "?")
-			d.origin[path] = lineLabel(name.Line)
-			d.errorf(path, "a key must be plain text")
+			ld.origin[path] = lineLabel(name.Line)
+			ld.errorf(path, "a key must be plain text")
 		case line != 0:
-			d.origin[path] = lineLabel(name.Line)
-			d.errorf(path, "duplicate key, first set on line %d", line)
+			ld.origin[path] = lineLabel(name.Line)
+			ld.errorf(path, "duplicate key, first set on line %d", line)
 		default:
 			firstLine[name.Value] = name.Line
 			visit(name, value)
@@ -167,16 +167,16 @@ func (d *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *ya
 
 // scalarText returns the literal text of a scalar regardless of its YAML type, so that a password
 // such as 0123 stays as written. Errors do not quote the value, which may be a password.
-func (d *loader) scalarText(key string, n *yaml.Node) (string, bool) {
+func (ld *loader) scalarText(key string, n *yaml.Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode {
-		d.errorf(key, "must be a single value")
+		ld.errorf(key, "must be a single value")
 		return "", false
 	}
 	switch n.ShortTag() {
 	case "!!str", "!!int", "!!float", "!!bool", "!!timestamp":
 		return n.Value, true
 	}
-	d.errorf(key, msgSpecialCharacter)
+	ld.errorf(key, msgSpecialCharacter)
 	return "", false
 }
 

@@ -11,35 +11,35 @@ import (
 //
 // Variables are looked up by name and never enumerated: for a Service named holdfast, Kubernetes
 // sets HOLDFAST_PORT and other unrelated variables.
-func (d *loader) applyEnvironment() {
-	e := environment{d}
+func (ld *loader) applyEnvironment() {
+	e := environment{ld}
 	if value, ok := e.lookup("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
 		for address := range strings.SplitSeq(value, ",") {
-			d.Sentinel.Addresses = append(d.Sentinel.Addresses, strings.TrimSpace(address))
+			ld.Sentinel.Addresses = append(ld.Sentinel.Addresses, strings.TrimSpace(address))
 		}
 	}
-	setFromEnv(e, "HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &d.Sentinel.Username)
-	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &d.Sentinel.Password)
-	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &d.Sentinel.PasswordFile)
-	setFromEnv(e, "HOLDFAST_REDIS_USERNAME", "redis.username", &d.Redis.Username)
-	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD", "redis.password", &d.Redis.Password)
-	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &d.Redis.PasswordFile)
-	setFromEnv(e, "HOLDFAST_RELEASE", "failover.release", &d.Failover.Release)
-	setFromEnv(e, "HOLDFAST_HEALTH", "health.address", &d.Health.Address)
-	setFromEnv(e, "HOLDFAST_LOG_LEVEL", "log.level", &d.Log.Level)
+	setFromEnv(e, "HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &ld.Sentinel.Username)
+	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &ld.Sentinel.Password)
+	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &ld.Sentinel.PasswordFile)
+	setFromEnv(e, "HOLDFAST_REDIS_USERNAME", "redis.username", &ld.Redis.Username)
+	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD", "redis.password", &ld.Redis.Password)
+	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &ld.Redis.PasswordFile)
+	setFromEnv(e, "HOLDFAST_RELEASE", "failover.release", &ld.Failover.Release)
+	setFromEnv(e, "HOLDFAST_HEALTH", "health.address", &ld.Health.Address)
+	setFromEnv(e, "HOLDFAST_LOG_LEVEL", "log.level", &ld.Log.Level)
 	e.applyListener()
 }
 
 // warnEmptyVariables warns if a listener configured through the environment has no password because
 // its password variable is empty. Compose sets a variable to the empty string when it cannot
 // substitute it.
-func (d *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
-	if d.origin["listeners[0].master"] != "HOLDFAST_MASTER" || d.Listeners[0].Password != "" {
+func (ld *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
+	if ld.origin["listeners[0].master"] != "HOLDFAST_MASTER" || ld.Listeners[0].Password != "" {
 		return
 	}
 	for _, name := range []string{"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE"} {
 		if _, set := lookup(name); set {
-			d.warnings = append(d.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
+			ld.warnings = append(ld.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
 		}
 	}
 }

@@ -48,34 +48,34 @@ func (h Handover) ServerTLSConfig() *tls.Config {
 
 // checkHandover checks that the nodes can reach and authenticate each other. Mutual TLS is
 // required, because the nodes exchange client sessions and passwords.
-func (d *loader) checkHandover(bound []endpoint) {
-	h := &d.Handover
+func (ld *loader) checkHandover(bound []endpoint) {
+	h := &ld.Handover
 	if !h.On() {
 		if len(h.Peers) > 0 || h.CAFile != "" || h.CertFile != "" || h.KeyFile != "" {
-			d.errorf("handover.address", "is missing; set the address at which other nodes reach this one, or remove peers, ca_file, cert_file and key_file, which have no effect without it")
+			ld.errorf("handover.address", "is missing; set the address at which other nodes reach this one, or remove peers, ca_file, cert_file and key_file, which have no effect without it")
 		}
 		return
 	}
-	e := d.resolveListenAddress("handover.address", &h.Address)
-	d.checkPortConflict("handover.address", h.Address, e, bound)
-	if len(d.VIP) == 0 {
-		d.errorf("handover.address", "requires a vip section, because clients migrate only with a virtual address")
+	e := ld.resolveListenAddress("handover.address", &h.Address)
+	ld.checkPortConflict("handover.address", h.Address, e, bound)
+	if len(ld.VIP) == 0 {
+		ld.errorf("handover.address", "requires a vip section, because clients migrate only with a virtual address")
 	}
 	if len(h.Peers) == 0 {
-		d.errorf("handover.peers", "at least one is required; list the handover.address of each node")
+		ld.errorf("handover.peers", "at least one is required; list the handover.address of each node")
 	}
 	for i := range h.Peers {
-		d.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i])
+		ld.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i])
 	}
 	if h.CAFile == "" {
-		d.errorf("handover.ca_file", "is missing; connections between nodes require mutual TLS")
+		ld.errorf("handover.ca_file", "is missing; connections between nodes require mutual TLS")
 		return
 	}
-	if !d.checkCAFile("handover.ca_file", h.CAFile) || !d.checkKeyPair("handover", h.CertFile, h.KeyFile, true) {
+	if !ld.checkCAFile("handover.ca_file", h.CAFile) || !ld.checkKeyPair("handover", h.CertFile, h.KeyFile, true) {
 		return
 	}
 	var err error
 	if h.keys, err = newKeys(h.CertFile, h.KeyFile, h.CAFile); err != nil { // the files changed after the checks above
-		d.errorf("handover", "%v", err)
+		ld.errorf("handover", "%v", err)
 	}
 }

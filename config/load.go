@@ -102,11 +102,11 @@ func parse(data []byte, getenv func(name string) string) (*loader, error) {
 	return d, nil
 }
 
-func (d *loader) result() (*Config, error) {
-	if len(d.errs) > 0 {
-		return nil, errors.Join(d.errs...)
+func (ld *loader) result() (*Config, error) {
+	if len(ld.errs) > 0 {
+		return nil, errors.Join(ld.errs...)
 	}
-	config := d.Config // copy, so that the loader and the file content are not retained
+	config := ld.Config // copy, so that the loader and the file content are not retained
 	return &config, nil
 }
 
@@ -130,31 +130,31 @@ type loader struct {
 }
 
 // warn records a setting that is valid but probably unintended.
-func (d *loader) warn(key string, line int, text string) {
-	d.warnings = append(d.warnings, key+": "+text+" ("+lineLabel(line)+")")
+func (ld *loader) warn(key string, line int, text string) {
+	ld.warnings = append(ld.warnings, key+": "+text+" ("+lineLabel(line)+")")
 }
 
 // errorf records an error for key, along with where the key was set. Only the first error is kept,
 // because further errors for the key or its children are usually consequences of it.
-func (d *loader) errorf(key, format string, args ...any) {
+func (ld *loader) errorf(key, format string, args ...any) {
 	for k := range keyAndParents(key) {
-		if d.hasError[k] {
+		if ld.hasError[k] {
 			return
 		}
 	}
-	d.hasError[key] = true
+	ld.hasError[key] = true
 	text := fmt.Sprintf(format, args...)
-	if redactor := d.redactors[key]; redactor != nil {
+	if redactor := ld.redactors[key]; redactor != nil {
 		text = redactor.Replace(text)
 	}
-	d.errs = append(d.errs, errors.New(key+": "+text+d.originSuffix(key)))
+	ld.errs = append(ld.errs, errors.New(key+": "+text+ld.originSuffix(key)))
 }
 
 // originSuffix returns, in parentheses, the line or variable that set key or its nearest parent
 // that was set.
-func (d *loader) originSuffix(key string) string {
+func (ld *loader) originSuffix(key string) string {
 	for k := range keyAndParents(key) {
-		if origin := d.origin[k]; origin != "" {
+		if origin := ld.origin[k]; origin != "" {
 			return " (" + origin + ")"
 		}
 	}

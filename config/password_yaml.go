@@ -29,55 +29,55 @@ var (
 const msgQuotePassword = "put quotes around the password"
 
 // decodePassword sets password from n, the value of the key name.
-func (d *loader) decodePassword(key string, name, n *yaml.Node, password *Secret) {
+func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secret) {
 	original := n
 	if n.Kind == yaml.AliasNode {
 		n = n.Alias
 	}
 	if isNull(n) {
-		rest := d.textAt(name)
+		rest := ld.textAt(name)
 		switch rest = rest[len(passwordKey.FindString(rest)):]; {
 		case n.Value == "" && unspacedComment.MatchString(rest):
-			d.origin[key] = lineLabel(name.Line)
-			d.errorf(key, "begins with #, which starts a comment in YAML; %s or, if it is a comment, add a space after the #", msgQuotePassword)
+			ld.origin[key] = lineLabel(name.Line)
+			ld.errorf(key, "begins with #, which starts a comment in YAML; %s or, if it is a comment, add a space after the #", msgQuotePassword)
 		case strings.HasPrefix(strings.TrimSpace(rest), "!"):
-			d.origin[key] = lineLabel(name.Line)
-			d.errorf(key, msgSpecialCharacter)
+			ld.origin[key] = lineLabel(name.Line)
+			ld.errorf(key, msgSpecialCharacter)
 		}
 		return
 	}
-	d.origin[key] = lineLabel(name.Line)
-	text, ok := d.scalarText(key, n)
+	ld.origin[key] = lineLabel(name.Line)
+	text, ok := ld.scalarText(key, n)
 	if !ok {
 		return
 	}
 	switch {
 	case text != "" && variableRef.FindString(text) == text:
-		text, _ = d.expandedText(key, n)
+		text, _ = ld.expandedText(key, n)
 	case strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}"):
-		d.warn(key, name.Line, "is used literally; only a password of the form ${NAME} is read from the environment")
+		ld.warn(key, name.Line, "is used literally; only a password of the form ${NAME} is read from the environment")
 	case text == redacted:
-		d.warn(key, name.Line, "is the placeholder that check --print writes; replace it with the password")
+		ld.warn(key, name.Line, "is the placeholder that check --print writes; replace it with the password")
 	case original == n:
-		d.warnDroppedText(key, n)
+		ld.warnDroppedText(key, n)
 	}
 	*password = Secret(text)
 }
 
 // warnDroppedText warns if YAML may have dropped part of an unquoted password. These forms can also
 // be intentional, so they are not errors.
-func (d *loader) warnDroppedText(key string, n *yaml.Node) {
+func (ld *loader) warnDroppedText(key string, n *yaml.Node) {
 	if n.Style&^yaml.TaggedStyle != 0 {
 		return
 	}
-	source := d.textAt(n)
+	source := ld.textAt(n)
 	switch rest, plain := strings.CutPrefix(source, n.Value); {
-	case n.Anchor != "" && !d.aliased[n]:
-		d.warn(key, n.Line, "begins with &, so YAML drops its first word; "+msgQuotePassword)
+	case n.Anchor != "" && !ld.aliased[n]:
+		ld.warn(key, n.Line, "begins with &, so YAML drops its first word; "+msgQuotePassword)
 	case strings.HasPrefix(source, "! "):
-		d.warn(key, n.Line, "begins with !, which YAML drops; "+msgQuotePassword)
+		ld.warn(key, n.Line, "begins with !, which YAML drops; "+msgQuotePassword)
 	case plain && unspacedComment.MatchString(rest):
-		d.warn(key, n.Line, "ends before the #, which starts a comment in YAML; "+msgQuotePassword)
+		ld.warn(key, n.Line, "ends before the #, which starts a comment in YAML; "+msgQuotePassword)
 	}
 }
 
@@ -97,11 +97,11 @@ func splitsPassword(n, name *yaml.Node) bool {
 
 // warnEmptyListenerPasswords warns about listeners that have a password or password_file key
 // without a value, which often comes from an unfilled template.
-func (d *loader) warnEmptyListenerPasswords() {
-	for i, l := range d.Listeners {
+func (ld *loader) warnEmptyListenerPasswords() {
+	for i, l := range ld.Listeners {
 		for _, name := range []string{"password", "password_file"} {
-			if key := listenerKey(i, name); d.keyLines[key] != 0 && l.Password == "" {
-				d.warn(key, d.keyLines[key], "has no value, so this listener has no password of its own; set one, or remove the key")
+			if key := listenerKey(i, name); ld.keyLines[key] != 0 && l.Password == "" {
+				ld.warn(key, ld.keyLines[key], "has no value, so this listener has no password of its own; set one, or remove the key")
 			}
 		}
 	}
@@ -112,11 +112,11 @@ func (d *loader) warnEmptyListenerPasswords() {
 const maxLookahead = 256
 
 // textAt returns the text of n's line, starting at n.
-func (d *loader) textAt(n *yaml.Node) string {
-	if n.Line < 1 || n.Line > len(d.lines) {
+func (ld *loader) textAt(n *yaml.Node) string {
+	if n.Line < 1 || n.Line > len(ld.lines) {
 		return ""
 	}
-	line := d.lines[n.Line-1]
+	line := ld.lines[n.Line-1]
 	line = line[min(max(n.Column-1, 0), len(line)):]
 	return string(line[:min(len(line), len(n.Value)+maxLookahead)])
 }

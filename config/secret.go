@@ -28,7 +28,7 @@ func (s Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, s.String(
 func (s Secret) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // readSecrets loads all passwords that come from files, and validates all passwords.
-func (d *loader) readSecrets() { d.forEachPassword(d.readSecret) }
+func (ld *loader) readSecrets() { ld.forEachPassword(ld.readSecret) }
 
 // forEachPassword calls visit for each password, with the path prefix of its key.
 func (c *Config) forEachPassword(visit func(prefix string, password *Secret, file string)) {
@@ -47,25 +47,25 @@ func (c *Config) forEachPassword(visit func(prefix string, password *Secret, fil
 // readSecret sets password from file, if file is not empty. Trailing line breaks in a file are
 // stripped, because editors add them. Any other line break is an error: it comes from a YAML block
 // scalar, from echo or from the wrong file, and no client would send it.
-func (d *loader) readSecret(prefix string, password *Secret, file string) {
+func (ld *loader) readSecret(prefix string, password *Secret, file string) {
 	key := prefix + "password"
 	if file != "" {
 		key = prefix + "password_file"
 		if *password != "" {
-			d.errorf(key, "cannot be combined with %spassword%s; remove one", prefix, d.originSuffix(prefix+"password"))
+			ld.errorf(key, "cannot be combined with %spassword%s; remove one", prefix, ld.originSuffix(prefix+"password"))
 			return
 		}
 		var err error
 		if *password, err = readPassword(file); err != nil {
-			d.errorf(key, "%v", err)
+			ld.errorf(key, "%v", err)
 			return
 		}
 		if *password == "" {
-			d.errorf(key, "%s is empty", file)
+			ld.errorf(key, "%s is empty", file)
 		}
 	}
 	if strings.ContainsAny(string(*password), "\r\n") {
-		d.errorf(key, "contains a line break; a password must be a single line")
+		ld.errorf(key, "contains a line break; a password must be a single line")
 	}
 }
 

@@ -142,27 +142,27 @@ func readCAPool(file string) (*x509.CertPool, error) {
 }
 
 // checkServerTLS checks that the configured files can be loaded.
-func (d *loader) checkServerTLS(key string, t ServerTLS) {
-	if t.On() && d.checkKeyPair(key, t.CertFile, t.KeyFile, true) {
-		d.checkCAFile(key+".client_ca_file", t.ClientCAFile)
+func (ld *loader) checkServerTLS(key string, t ServerTLS) {
+	if t.On() && ld.checkKeyPair(key, t.CertFile, t.KeyFile, true) {
+		ld.checkCAFile(key+".client_ca_file", t.ClientCAFile)
 	}
 }
 
 // checkClientTLS checks that the configured files can be loaded, and stores the result in t.
-func (d *loader) checkClientTLS(key string, t *ClientTLS) {
+func (ld *loader) checkClientTLS(key string, t *ClientTLS) {
 	if !t.Enabled {
 		if *t != (ClientTLS{}) {
-			d.errorf(key+".enabled", "must be true, or the other keys of %s have no effect", key)
+			ld.errorf(key+".enabled", "must be true, or the other keys of %s have no effect", key)
 		}
 		return
 	}
-	caOK, pairOK := d.checkCAFile(key+".ca_file", t.CAFile), d.checkKeyPair(key, t.CertFile, t.KeyFile, false)
+	caOK, pairOK := ld.checkCAFile(key+".ca_file", t.CAFile), ld.checkKeyPair(key, t.CertFile, t.KeyFile, false)
 	if !caOK || !pairOK {
 		return
 	}
 	keys, err := newKeys(t.CertFile, t.KeyFile, t.CAFile)
 	if err != nil { // the files changed after the checks above
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 		return
 	}
 	t.conf = &clientTLSState{keys: keys, Config: &tls.Config{
@@ -179,31 +179,31 @@ func (d *loader) checkClientTLS(key string, t *ClientTLS) {
 }
 
 // checkCAFile checks that file contains at least one certificate. An empty file name is valid.
-func (d *loader) checkCAFile(key, file string) bool {
+func (ld *loader) checkCAFile(key, file string) bool {
 	if file == "" {
 		return true
 	}
 	if _, err := readCAPool(file); err != nil {
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 		return false
 	}
 	return true
 }
 
 // checkKeyPair checks that a certificate matches its private key.
-func (d *loader) checkKeyPair(key, certFile, keyFile string, required bool) bool {
+func (ld *loader) checkKeyPair(key, certFile, keyFile string, required bool) bool {
 	switch {
 	case certFile == "" && keyFile == "" && !required:
 		return true
 	case certFile == "":
-		d.errorf(key+".cert_file", "is missing")
+		ld.errorf(key+".cert_file", "is missing")
 		return false
 	case keyFile == "":
-		d.errorf(key+".key_file", "is missing; set the file with the private key for %s", certFile)
+		ld.errorf(key+".key_file", "is missing; set the file with the private key for %s", certFile)
 		return false
 	}
 	if _, err := readKeyPair(certFile, keyFile); err != nil {
-		d.errorf(key+".cert_file", "%v", err)
+		ld.errorf(key+".cert_file", "%v", err)
 		return false
 	}
 	return true

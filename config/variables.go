@@ -18,15 +18,15 @@ var variableRef = regexp.MustCompile(`\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 // An empty variable counts as unset, as in applyEnvironment. Otherwise it could leave a listener
 // without a password, or make ${HOST}:6379 listen on all addresses. An unset reference stays in the
 // text, so that the checks of other keys do not also report this key as missing.
-func (d *loader) expandedText(key string, n *yaml.Node) (string, bool) {
-	raw, ok := d.scalarText(key, n)
-	if !ok || d.noExpand || !strings.Contains(raw, "${") {
+func (ld *loader) expandedText(key string, n *yaml.Node) (string, bool) {
+	raw, ok := ld.scalarText(key, n)
+	if !ok || ld.noExpand || !strings.Contains(raw, "${") {
 		return raw, ok
 	}
 	var unset []string
 	text := variableRef.ReplaceAllStringFunc(raw, func(ref string) string {
 		name := ref[len("${") : len(ref)-len("}")]
-		if value := d.getenv(name); value != "" {
+		if value := ld.getenv(name); value != "" {
 			return value
 		}
 		unset = append(unset, name)
@@ -34,27 +34,27 @@ func (d *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	})
 	switch {
 	case len(unset) == 1:
-		d.errorf(key, "the environment variable %s is not set, or is empty", unset[0])
+		ld.errorf(key, "the environment variable %s is not set, or is empty", unset[0])
 	case len(unset) > 1:
-		d.errorf(key, "the environment variables %s are not set, or are empty", strings.Join(unset, ", "))
+		ld.errorf(key, "the environment variables %s are not set, or are empty", strings.Join(unset, ", "))
 	case text != raw:
 		// The variable may contain a secret that was meant for another key.
-		d.redactors[key] = strings.NewReplacer(
+		ld.redactors[key] = strings.NewReplacer(
 			strconv.Quote(text), "the value of "+strconv.Quote(raw),
 			"open "+text+":", "open "+raw+":")
 	}
-	d.hasUnsetVariable = d.hasUnsetVariable || len(unset) > 0
+	ld.hasUnsetVariable = ld.hasUnsetVariable || len(unset) > 0
 	return text, true
 }
 
 // expandedScalar returns the node to decode a number or boolean from: n itself, or a node with its
 // expanded text, treated as unquoted. Quotes are ignored because a reference inside [...] or {...}
 // requires them.
-func (d *loader) expandedScalar(key string, n *yaml.Node) *yaml.Node {
+func (ld *loader) expandedScalar(key string, n *yaml.Node) *yaml.Node {
 	if n.Kind != yaml.ScalarNode || !variableRef.MatchString(n.Value) {
 		return n
 	}
-	text, _ := d.expandedText(key, n)
+	text, _ := ld.expandedText(key, n)
 	expanded := &yaml.Node{Kind: yaml.ScalarNode, Value: text}
 	if expanded.ShortTag() == "!!null" {
 		expanded.Tag = "!!str" // a null would be decoded without an error

@@ -57,49 +57,49 @@ func DefaultVIP() VIP {
 // maxAddresses ensures that an advert fits in one packet, even with IPv6.
 const maxAddresses = 64
 
-func (d *loader) checkVIPs() {
-	for i := range d.VIP {
-		v := &d.VIP[i]
-		d.checkInterface(vipKey(i, "interface"), &v.Interface)
-		d.checkVIP(i, v)
-		d.checkVRRPVersion(i, v)
-		d.checkVIPAddresses(i, v)
-		d.checkVIPPeers(i, v)
-		d.checkElection(i, v)
+func (ld *loader) checkVIPs() {
+	for i := range ld.VIP {
+		v := &ld.VIP[i]
+		ld.checkInterface(vipKey(i, "interface"), &v.Interface)
+		ld.checkVIP(i, v)
+		ld.checkVRRPVersion(i, v)
+		ld.checkVIPAddresses(i, v)
+		ld.checkVIPPeers(i, v)
+		ld.checkElection(i, v)
 		for j := range i {
-			d.checkVIPConflict(i, v, j, &d.VIP[j])
+			ld.checkVIPConflict(i, v, j, &ld.VIP[j])
 		}
 	}
 }
 
 // checkInterface expands and validates the interface name in place. Whether the interface exists is
 // only checked at startup, because the file may be meant for another node.
-func (d *loader) checkInterface(key string, name *string) {
+func (ld *loader) checkInterface(key string, name *string) {
 	expanded, err := expandTemplate(*name)
 	switch {
 	case err != nil:
-		d.errorf(key, "%v", err)
+		ld.errorf(key, "%v", err)
 	case *name == "":
-		d.errorf(key, "is missing; set the network interface for the virtual addresses")
+		ld.errorf(key, "is missing; set the network interface for the virtual addresses")
 	case expanded == "":
-		d.errorf(key, "%q matches no interface on this machine", *name)
+		ld.errorf(key, "%q matches no interface on this machine", *name)
 	case len(expanded) > 15 || strings.ContainsFunc(expanded, func(r rune) bool { return r == '/' || unicode.IsSpace(r) || unicode.IsControl(r) }):
-		d.errorf(key, "%q is not a valid name for a single network interface", expanded) // the same rule as in Linux
+		ld.errorf(key, "%q is not a valid name for a single network interface", expanded) // the same rule as in Linux
 	default:
 		*name = expanded
 	}
 }
 
-func (d *loader) checkVIP(i int, v *VIP) {
+func (ld *loader) checkVIP(i int, v *VIP) {
 	if v.Name == "" {
-		d.errorf(vipKey(i, "name"), "is missing; set a name to identify this instance in logs, metrics and status")
+		ld.errorf(vipKey(i, "name"), "is missing; set a name to identify this instance in logs, metrics and status")
 	}
-	checkRange(d, vipKey(i, "router_id"), v.RouterID, 1, 255)
-	checkRange(d, vipKey(i, "priority"), v.Priority, 1, 255)
-	checkOneOf(d, vipKey(i, "checksum"), v.Checksum, ChecksumPseudo, ChecksumPlain)
+	checkRange(ld, vipKey(i, "router_id"), v.RouterID, 1, 255)
+	checkRange(ld, vipKey(i, "priority"), v.Priority, 1, 255)
+	checkOneOf(ld, vipKey(i, "checksum"), v.Checksum, ChecksumPseudo, ChecksumPlain)
 	checkNotify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
-			d.errorf(vipKey(i, name), "must begin with the program to run")
+			ld.errorf(vipKey(i, name), "must begin with the program to run")
 		}
 	}
 	checkNotify("notify_master", v.NotifyMaster)
@@ -109,55 +109,55 @@ func (d *loader) checkVIP(i int, v *VIP) {
 }
 
 // checkVRRPVersion checks that the configured VRRP version supports the other settings.
-func (d *loader) checkVRRPVersion(i int, v *VIP) {
+func (ld *loader) checkVRRPVersion(i int, v *VIP) {
 	intervalPath, passwordPath := vipKey(i, "advert_interval"), vipKey(i, "password")
 	switch v.Version {
 	case 2:
-		checkRange(d, intervalPath, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
+		checkRange(ld, intervalPath, v.AdvertInterval, Duration(time.Second), Duration(255*time.Second))
 		if v.AdvertInterval%Duration(time.Second) != 0 {
-			d.errorf(intervalPath, "%v is not a whole number of seconds, which VRRP version 2 requires; version 3 allows fractions", v.AdvertInterval)
+			ld.errorf(intervalPath, "%v is not a whole number of seconds, which VRRP version 2 requires; version 3 allows fractions", v.AdvertInterval)
 		}
 	case 3:
-		checkRange(d, intervalPath, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
+		checkRange(ld, intervalPath, v.AdvertInterval, Duration(10*time.Millisecond), Duration(40950*time.Millisecond))
 		if v.AdvertInterval%Duration(10*time.Millisecond) != 0 {
-			d.errorf(intervalPath, "%v is not a multiple of 10ms, which VRRP version 3 requires", v.AdvertInterval)
+			ld.errorf(intervalPath, "%v is not a multiple of 10ms, which VRRP version 3 requires", v.AdvertInterval)
 		}
 		if v.Password != "" || v.PasswordFile != "" {
-			d.errorf(passwordPath, "VRRP version 3 does not support passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
+			ld.errorf(passwordPath, "VRRP version 3 does not support passwords; use peers, and a firewall that accepts IP protocol 112 only from them")
 		}
 	default:
-		d.errorf(vipKey(i, "version"), "unknown VRRP version %d; valid values: 2, 3", v.Version)
+		ld.errorf(vipKey(i, "version"), "unknown VRRP version %d; valid values: 2, 3", v.Version)
 	}
 	if len(v.Password) > 8 {
-		d.errorf(passwordPath, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
+		ld.errorf(passwordPath, "is longer than 8 bytes, the maximum in VRRP; keepalived uses the first 8 bytes of a longer password")
 	}
 	if v.Checksum == ChecksumPlain && (v.Version != 3 || slices.ContainsFunc(v.Addresses, netip.Addr.Is6)) {
-		d.errorf(vipKey(i, "checksum"), "applies only to VRRP version 3 over IPv4; remove it")
+		ld.errorf(vipKey(i, "checksum"), "applies only to VRRP version 3 over IPv4; remove it")
 	}
 }
 
 // checkVIPAddresses checks that the addresses are valid and fit in one advert.
-func (d *loader) checkVIPAddresses(i int, v *VIP) {
+func (ld *loader) checkVIPAddresses(i int, v *VIP) {
 	key := vipKey(i, "addresses")
 	if len(v.Addresses) == 0 {
-		d.errorf(key, "at least one is required; list the virtual addresses that applications connect to")
+		ld.errorf(key, "at least one is required; list the virtual addresses that applications connect to")
 	}
 	if len(v.Addresses) > maxAddresses {
-		d.errorf(key, "has more than %d addresses; move the rest to a second instance", maxAddresses)
+		ld.errorf(key, "has more than %d addresses; move the rest to a second instance", maxAddresses)
 	}
 	for n, a := range v.Addresses {
 		path := elementPath(key, n)
 		switch first := slices.Index(v.Addresses, a); {
 		case !a.IsValid():
-			d.errorf(path, "is missing; write an IP address")
+			ld.errorf(path, "is missing; write an IP address")
 		case !isUnicast(a):
-			d.errorf(path, "%v is not a usable unicast address", a)
+			ld.errorf(path, "%v is not a usable unicast address", a)
 		case a.Is4() != v.Addresses[0].Is4():
-			d.errorf(path, "%v is not in the same address family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
+			ld.errorf(path, "%v is not in the same address family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
 		case a.Is6() && v.Version == 2:
-			d.errorf(path, "%v is IPv6, which needs version: 3", a)
+			ld.errorf(path, "%v is IPv6, which needs version: 3", a)
 		case first < n:
-			d.errorf(path, "%v is a duplicate of %s", a, elementPath(key, first))
+			ld.errorf(path, "%v is a duplicate of %s", a, elementPath(key, first))
 		}
 	}
 }
@@ -169,88 +169,88 @@ func isUnicast(a netip.Addr) bool {
 
 // checkVIPPeers validates the source and peer addresses. The peers may include the source, so that
 // all nodes can use the same file.
-func (d *loader) checkVIPPeers(i int, v *VIP) {
+func (ld *loader) checkVIPPeers(i int, v *VIP) {
 	for n, a := range v.Peers {
 		key := vipKey(i, "peers")
 		if first := slices.Index(v.Peers, a); first < n && a.IsValid() {
-			d.errorf(elementPath(key, n), "%v is a duplicate of %s", a, elementPath(key, first))
+			ld.errorf(elementPath(key, n), "%v is a duplicate of %s", a, elementPath(key, first))
 		} else {
-			d.checkAdvertSource(elementPath(key, n), v, a)
+			ld.checkAdvertSource(elementPath(key, n), v, a)
 		}
 	}
 	if !v.Source.IsValid() {
 		return
 	}
 	sourcePath := vipKey(i, "source")
-	d.checkAdvertSource(sourcePath, v, v.Source)
+	ld.checkAdvertSource(sourcePath, v, v.Source)
 	if v.Source.Is6() && !v.Source.IsLinkLocalUnicast() && len(v.Peers) == 0 {
-		d.errorf(sourcePath, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
+		ld.errorf(sourcePath, "%v is not a link-local address, which IPv6 multicast needs", v.Source)
 	}
 }
 
 // checkAdvertSource checks that a is a valid source address for the adverts of v.
-func (d *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
+func (ld *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	switch {
 	case !a.IsValid():
-		d.errorf(key, "is missing; write an IP address")
+		ld.errorf(key, "is missing; write an IP address")
 	case !isUnicast(a):
-		d.errorf(key, "%v is not a usable unicast address", a)
+		ld.errorf(key, "%v is not a usable unicast address", a)
 	case slices.Contains(v.Addresses, a):
-		d.errorf(key, "%v is one of the virtual addresses; write the node's own address", a)
+		ld.errorf(key, "%v is one of the virtual addresses; write the node's own address", a)
 	case len(v.Addresses) > 0 && a.Is4() != v.Addresses[0].Is4():
-		d.errorf(key, "%v is not in the same address family as %v", a, v.Addresses[0])
+		ld.errorf(key, "%v is not in the same address family as %v", a, v.Addresses[0])
 	}
 }
 
 // ownerPriority is the highest VRRP priority, which wins every election.
 const ownerPriority = 255
 
-func (d *loader) checkElection(i int, v *VIP) {
+func (ld *loader) checkElection(i int, v *VIP) {
 	preemptPath, delayPath, localPath := vipKey(i, "preempt"), vipKey(i, "preempt_delay"), vipKey(i, "prefer_local_master")
-	checkRange(d, delayPath, v.PreemptDelay, 0, Duration(1000*time.Second))
-	checkRange(d, localPath, v.PreferLocalMaster, 0, 253)
+	checkRange(ld, delayPath, v.PreemptDelay, 0, Duration(1000*time.Second))
+	checkRange(ld, localPath, v.PreferLocalMaster, 0, 253)
 	if v.Priority == ownerPriority {
 		if !v.Preempt {
-			d.errorf(preemptPath, "cannot be false with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
+			ld.errorf(preemptPath, "cannot be false with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreemptDelay > 0 {
-			d.errorf(delayPath, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
+			ld.errorf(delayPath, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreferLocalMaster > 0 {
-			d.errorf(localPath, "cannot be set with priority 255, which is the maximum")
+			ld.errorf(localPath, "cannot be set with priority 255, which is the maximum")
 		}
 		return
 	}
 	if v.Priority+v.PreferLocalMaster >= ownerPriority {
-		d.errorf(localPath, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
+		ld.errorf(localPath, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
 	}
 	if v.Preempt {
 		return
 	}
 	if v.PreemptDelay > 0 {
-		d.errorf(delayPath, "has no effect with preempt: false")
+		ld.errorf(delayPath, "has no effect with preempt: false")
 	}
 	if v.PreferLocalMaster > 0 {
-		d.errorf(localPath, "has no effect with preempt: false, because the addresses then stay with their owner")
+		ld.errorf(localPath, "has no effect with preempt: false, because the addresses then stay with their owner")
 	}
 }
 
 // checkVIPConflict checks that two instances do not share a name or an address, or a router ID on
 // the same interface and IP family.
-func (d *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
+func (ld *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
 	if v.Name == earlier.Name {
-		d.errorf(vipKey(i, "name"), "%q is already the name of %s", v.Name, elementPath("vip", j))
+		ld.errorf(vipKey(i, "name"), "%q is already the name of %s", v.Name, elementPath("vip", j))
 	}
 	for n, a := range v.Addresses {
 		if slices.Contains(earlier.Addresses, a) {
-			d.errorf(elementPath(vipKey(i, "addresses"), n), "%v is already in %s", a, vipKey(j, "addresses"))
+			ld.errorf(elementPath(vipKey(i, "addresses"), n), "%v is already in %s", a, vipKey(j, "addresses"))
 		}
 	}
 	if len(v.Addresses) == 0 || len(earlier.Addresses) == 0 || v.Addresses[0].Is4() != earlier.Addresses[0].Is4() {
 		return
 	}
 	if v.RouterID == earlier.RouterID && v.Interface == earlier.Interface {
-		d.errorf(vipKey(i, "router_id"), "%d is already used by %s on %s", v.RouterID, vipKey(j, "router_id"), v.Interface)
+		ld.errorf(vipKey(i, "router_id"), "%d is already used by %s on %s", v.RouterID, vipKey(j, "router_id"), v.Interface)
 	}
 }
 
