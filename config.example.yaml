@@ -169,8 +169,8 @@ failover:
   # What to do if a master's data does not continue the previous master's: it restarted
   # empty or from an old snapshot, or has an unrelated data set.
   # warn: serve it, and report it in the log, metrics and status.
-  # require: serve no client until a master has the previous data, or until holdfast is
-  #   reloaded or restarted with lineage: warn.
+  # require: serve no client until a master has the previous data. Any restart of
+  #   holdfast, or a reload with lineage: warn, accepts the master as it is.
   lineage: warn
   # true: hold commands whenever fewer Sentinels than the quorum respond.
   # false: hold them only if the master has also lost its replicas.
@@ -272,7 +272,8 @@ health:
     # a shell, as holdfast's user, for at most 10s. If the state changes several times while
     # one runs, only the last state's command follows. Their environment is PATH and
     # HOLDFAST_VIP_STATE (MASTER, BACKUP, FAULT, STOP), _WHY, _NAME, _PRIORITY, _INTERFACE,
-    # _ROUTER_ID and _ADDRESSES.
+    # _ROUTER_ID and _ADDRESSES. A string is split at spaces, even inside quotes; use a list
+    # for an argument that contains a space.
     #notify_master: /usr/local/bin/notify master
     #notify_backup: [/usr/local/bin/notify, backup]
     #notify_fault: /usr/local/bin/notify fault

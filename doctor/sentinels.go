@@ -180,7 +180,7 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 		l.add("quorum-all", name, "", "master %s: the quorum requires all %d Sentinels, so no failover is possible if one fails; lower the quorum on each Sentinel", name, known).
 			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
 	case known%2 == 0:
-		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which tolerate no more failures than %d would; add or remove one", name, known, known-1)
+		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which is no more fault-tolerant than having %d; add or remove one", name, known, known-1)
 	}
 	if host, n := hostWithMostSentinels(reports); n > 1 && known > 2 && known-n < needed {
 		l.add("sentinels-together", name, "", "master %s: %d of %d Sentinels run on %s, so if that machine fails, the others cannot elect a leader for a failover; spread them over three machines", name, n, known, host)

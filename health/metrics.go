@@ -206,7 +206,7 @@ func (out metricSink) certificate(expires time.Time, loadErr string, labels ...s
 
 func (out metricSink) commands(m proxy.MasterStats) {
 	labels := []string{"master", m.Name}
-	out.counter("commands_total", "Commands accepted from clients. Each is then in flight, answered, refused, cut, or handed over in a reload.", m.Accepted, labels...)
+	out.counter("commands_total", "Commands accepted from clients. Each is then in flight, answered, refused, cut (the client disconnected first), or handed over in a reload.", m.Accepted, labels...)
 	out.counter("commands_answered_total", "Commands answered by the master or a replica.", m.Answered, labels...)
 	out.counterVec("commands_failed_total", "Commands that Redis answered with an error. The code label is the first word of the error.", "code", m.Failed, labels...)
 	out.counterVec("commands_refused_total", "Commands that holdfast itself answered with an error, by reason.", "reason", m.Refused, labels...)

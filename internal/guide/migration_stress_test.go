@@ -62,7 +62,7 @@ func TestMigrationRoundTrips(t *testing.T) {
 					load.awaitProgress()
 					for range rounds {
 						for _, from := range []*machine{n1, n2} {
-							from.yield(fmt.Sprintf("now owns the addresses; %d clients migrated", size))
+							from.yield(fmt.Sprintf("now owns the addresses; %d client", size))
 							maxLatency = max(maxLatency, load.awaitProgress())
 						}
 					}
