@@ -252,10 +252,10 @@ const maxReplySize = 8 << 20
 
 // Next returns the next reply or message. The caller owns it.
 func (c *Conn) Next() (Reply, error) {
-	var reply resp.Reply
+	var scanner resp.Reply
 	for offset := 0; ; {
-		n, done, err := reply.Scan(c.in[offset:])
-		if offset += n; err != nil || int64(offset)+reply.Need() > maxReplySize || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
+		n, done, err := scanner.Scan(c.in[offset:])
+		if offset += n; err != nil || int64(offset)+scanner.Need() > maxReplySize || done && !c.resp3 && !strings.Contains("+-:$*", string(c.in[:1])) {
 			if c.sentPassword {
 				return nil, errors.New("unexpected reply: not a Redis server or Sentinel, or the reply is too large")
 			}

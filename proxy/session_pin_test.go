@@ -457,9 +457,9 @@ func TestModuleCommandClientSurvivesFailover(t *testing.T) {
 	c.doExpect("$-1\r\n", "JSON.GET", "k")
 }
 
-// TestUnlistedCommandsUseExclusiveUpstreams covers a user who may not run COMMAND. Its commands use
+// TestUserWithoutCommandTableUsesExclusiveUpstreams covers a user who may not run COMMAND. Its commands use
 // exclusive upstreams, but do not each open a new one.
-func TestUnlistedCommandsUseExclusiveUpstreams(t *testing.T) {
+func TestUserWithoutCommandTableUsesExclusiveUpstreams(t *testing.T) {
 	skipUnlessShared(t)
 	node := startRedis(t, "--user", "default", "on", "nopass", "~*", "&*", "+@all", "-command")
 	env := newTestEnv(t, node.Addr)

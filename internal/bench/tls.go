@@ -60,15 +60,15 @@ type tlsConn struct {
 
 // tlsTransport is the net.Conn underneath a tls.Conn.
 type tlsTransport struct {
-	net.Conn // nil; only Read and Write are called
-	socket   blockingSocket
-	detached bool
-	in       []byte // received records not yet consumed
-	out      []byte // records to send
+	net.Conn     // nil; only Read and Write are called
+	socket       blockingSocket
+	callerDoesIO bool
+	in           []byte // received records not yet consumed
+	out          []byte // records to send
 }
 
 func (t *tlsTransport) Read(p []byte) (int, error) {
-	if !t.detached {
+	if !t.callerDoesIO {
 		return t.socket.Read(p)
 	}
 	if len(t.in) == 0 {
@@ -80,7 +80,7 @@ func (t *tlsTransport) Read(p []byte) (int, error) {
 }
 
 func (t *tlsTransport) Write(p []byte) (int, error) {
-	if !t.detached {
+	if !t.callerDoesIO {
 		return t.socket.Write(p)
 	}
 	t.out = append(t.out, p...)
@@ -107,7 +107,7 @@ func checkNegotiated(s tls.ConnectionState) error {
 }
 
 // detach makes the caller responsible for socket I/O.
-func (t *tlsConn) detach() { t.transport.detached = true }
+func (t *tlsConn) detach() { t.transport.callerDoesIO = true }
 
 // encrypt returns p as TLS records. The result is valid until the next call.
 func (t *tlsConn) encrypt(p []byte) []byte {
