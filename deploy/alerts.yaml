@@ -80,7 +80,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: The master refuses all new connections for clients"
+          summary: "{{ $labels.instance }}: holdfast cannot connect any new client to the master"
       - alert: HoldfastClientsTurnedAway
         expr: holdfast_trouble{id="clients-turned-away"} > 0
         for: 30s
@@ -116,7 +116,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: The master's data does not continue the earlier data"
+          summary: "{{ $labels.instance }}: The master's data does not descend from the data that holdfast served last"
       - alert: HoldfastListenerOpen
         expr: holdfast_trouble{id="listener-open"} > 0
         for: 5m
@@ -140,13 +140,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A node refuses holdfast's own login"
+          summary: "{{ $labels.instance }}: A node refuses holdfast's Redis user or password"
       - alert: HoldfastMasterStuck
         expr: holdfast_trouble{id="master-stuck"} > 0
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: No master has been available for longer than a failover takes"
+          summary: "{{ $labels.instance }}: The master has been unavailable for longer than a failover takes"
       - alert: HoldfastMasterUnserved
         expr: holdfast_trouble{id="master-unserved"} > 0
         for: 30s
@@ -260,7 +260,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: The master saves only snapshots, so a crash and quick restart would lose all later writes"
+          summary: "{{ $labels.instance }}: The master saves only snapshots, so a crash and quick restart would lose all writes since the last snapshot"
       - alert: HoldfastSaveFailed
         expr: holdfast_trouble{id="save-failed"} > 0
         for: 5m
@@ -272,7 +272,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A Sentinel considers the master down, although it answers holdfast"
+          summary: "{{ $labels.instance }}: A Sentinel considers the master down, although the master answers holdfast"
       - alert: HoldfastSentinelDeaf
         expr: holdfast_trouble{id="sentinel-deaf"} > 0
         for: 5m
@@ -302,7 +302,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A configured Sentinel belongs to another group, or the others do not adopt its newer configuration"
+          summary: "{{ $labels.instance }}: A Sentinel belongs to another deployment, or announces a failover that the other Sentinels do not accept"
       - alert: HoldfastSentinelTilt
         expr: holdfast_trouble{id="sentinel-tilt"} > 0
         for: 5m
@@ -368,13 +368,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: This machine cannot own its virtual addresses"
+          summary: "{{ $labels.instance }}: This machine cannot bring up its virtual addresses"
       - alert: HoldfastVipRejected
         expr: holdfast_trouble{id="vip-rejected"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: VRRP adverts were rejected since startup, so two machines may own the same address"
+          summary: "{{ $labels.instance }}: VRRP advertisements were rejected since startup, so two machines may use the same address"
       - alert: HoldfastVipUnfit
         expr: holdfast_trouble{id="vip-unfit"} > 0
         for: 5m
@@ -398,7 +398,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: After a crash, writes would be refused despite a new master"
+          summary: "{{ $labels.instance }}: If the master crashed, writes would still be refused after the failover"
       - alert: HoldfastWritesUnreplicated
         expr: holdfast_trouble{id="writes-unreplicated"} > 0
         for: 30s

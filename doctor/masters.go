@@ -69,7 +69,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(fmt.Sprintf("master %s is not serving (%s): %s", v.Name, v.State, reason), ": "))
 		trouble.Since, trouble.Unready = m.Unserved, true
 	case m.LoginRefused:
-		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (the file needs no reload)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
+		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
 	case !v.Proven:
 		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels because it could not verify the node's role: %s", v.Name, m.LastProbe)
 	}
@@ -308,7 +308,7 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 		switch {
 		case n.Master != name:
 		case n.Refused && n.Address != m.View.Master:
-			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (the file needs no reload)",
+			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (holdfast rereads the file automatically)",
 				n.Address, name, n.Fault)
 		case n.Fault != "" && n.Address != m.View.Master && !s.justFailedOver(m) && !slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isDown(r) }):
 			l.add("node-unreachable", name, n.Address, "the Sentinels reach replica %s of %s, but holdfast does not (%s), so clients would not be served after a failover to it; check the firewall and sentinel.address_map",

@@ -236,7 +236,7 @@ func (out metricSink) connections(m proxy.MasterStats) {
 		out.gauge("sessions_pinned", "Clients currently pinned to their own connection to the master, by reason.", float64(n), "reason", reason, "master", m.Name)
 	}
 	out.counter("upstreams_opened_total", "Connections opened to the master.", m.UpstreamsOpened, labels...)
-	out.counter("upstreams_lost_total", "Connections to the master that the master closed.", m.UpstreamsLost, labels...)
+	out.counter("upstreams_lost_total", "Connections to the master or a replica that were lost.", m.UpstreamsLost, labels...)
 	out.counter("attach_failures_total", "Failed attempts to open a connection to the master for clients.", m.AttachFailed, labels...)
 	out.counter("role_denied_total", "Connections on which the node reported that it is not a master.", m.RoleDenied, labels...)
 }

@@ -42,8 +42,8 @@ func (abort *pipelineAbort) record(k command.Kind, stateful, repliesEnabled bool
 	abort.silent = abort.silent || !repliesEnabled && (stateful || k == command.Multi)
 }
 
-// abortContinues reports whether the next command belongs to the refused pipeline. Commands that do
-// not depend on a refused one are only included to save them from being held a second time.
+// abortContinues reports whether the next command belongs to the refused pipeline. Independent
+// commands are refused too, so that they do not wait twice.
 func (in *clientInput) abortContinues(serving bool) bool {
 	switch abort := in.abort; {
 	case abort.multi == multiWithCommands:

@@ -69,8 +69,9 @@ type Fitness struct {
 // priorityTakeoverRequest is the priority that marks an advert as a takeover request.
 const priorityTakeoverRequest = 1
 
-// takeoverRequestDelay is how long takeover requests must continue after a backup has become
-// eligible. At the end of a failover, nodes reach the new Redis master a few milliseconds apart.
+// takeoverRequestDelay is how long a backup that can serve must keep receiving the VRRP master's
+// takeover requests before it takes over. Without it, the addresses could move at the end of a
+// failover, when nodes reach the new Redis master a few milliseconds apart.
 const takeoverRequestDelay = 500 * time.Millisecond
 
 // advertPairWindow is the maximum time between processing a takeover request and the regular advert
