@@ -153,7 +153,7 @@ func (h Hold) Wait(downAfter time.Duration) time.Duration {
 // Release selects when held commands are released to a new master.
 type Release string
 
-// The release policies. With both, commands are held until the condition is met, and none are lost.
+// The release policies. Commands are held until the condition is met.
 const (
 	Promoted  Release = "promoted"  // the selected replica reports role:master
 	Confirmed Release = "confirmed" // a Sentinel's configuration also names it as the master
