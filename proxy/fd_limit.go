@@ -268,7 +268,7 @@ func (l *holdManager) onFDExhausted(req dialRequest) {
 		}
 	}
 	if s := overdue; s != nil {
-		l.proxy.rejected.Add(1)
+		l.proxy.rejectedClients.Add(1)
 		l.rateLimited(logKeyFDLimit, l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		s.wait.pool = nil

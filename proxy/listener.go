@@ -175,7 +175,7 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 	p.accepted.Add(1)
 	lis.unassigned.Add(1)
 	if limit := lis.exceededLimit(p.clients.Add(1)); limit != "" {
-		p.rejected.Add(1)
+		p.rejectedClients.Add(1)
 		if lis.tls == nil {
 			rawWrite(fd, []byte(textMaxClients))
 		}

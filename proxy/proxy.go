@@ -49,7 +49,7 @@ type Proxy struct {
 	upstreams       atomic.Int64
 	sharedUpstreams atomic.Int64 // included in upstreams
 	accepted        atomic.Uint64
-	rejected        atomic.Uint64
+	rejectedClients atomic.Uint64
 	running         sync.WaitGroup
 
 	acceptors    sync.WaitGroup  // counts goroutines that accept clients

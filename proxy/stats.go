@@ -259,7 +259,7 @@ func (p *Proxy) Stats() Stats {
 		Upstreams:   int(p.upstreams.Load()),
 		Shared:      int(p.sharedUpstreams.Load()),
 		Connections: p.accepted.Load(),
-		TurnedAway:  p.rejected.Load(),
+		TurnedAway:  p.rejectedClients.Load(),
 		Bounds:      p.bounds(),
 	}}
 	for _, lis := range p.listeners {

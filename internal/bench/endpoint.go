@@ -55,14 +55,14 @@ func allEndpoints(binary, beforeBinary, self string) []endpoint {
 		{name: epDirect},
 		{name: epShared, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
 		{name: epDedicated, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("dedicated"), skipRules: skipRules{needsTwoFDsPerClient}, isHoldfast: true},
-		{name: epReplicas, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas"), skipRules: skipRules{needsReplicas}, isHoldfast: true},
+		{name: epReplicas, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas"), skipRules: skipRules{skipReasonWithoutReplicas}, isHoldfast: true},
 		{name: epAck1, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, acknowledge: 1"), skipRules: skipRules{replicatedWritesOnly}, isHoldfast: true},
 		{name: epAck2, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, acknowledge: 2"), skipRules: skipRules{replicatedWritesOnly}, isHoldfast: true},
 		{name: epWait1, waitReplicas: 1, skipRules: skipRules{replicatedWritesOnly}},
 		{name: "direct-wait2", waitReplicas: 2, skipRules: skipRules{replicatedWritesOnly}},
 		{name: epHAProxy1, binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, masterPorts), skipRules: skipRules{needsTwoFDsPerClient}},
 		{name: "haproxy-2t", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(2, masterPorts), skipRules: skipRules{needsTwoFDsPerClient}},
-		{name: "haproxy-replicas", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, replicaPorts), skipRules: skipRules{needsTwoFDsPerClient, needsReplicas, readsOnly}},
+		{name: "haproxy-replicas", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, replicaPorts), skipRules: skipRules{needsTwoFDsPerClient, skipReasonWithoutReplicas, readsOnly}},
 		{name: epTwemproxy, binary: "nutcracker", versionArgs: []string{"-V"}, setup: twemproxySetup, skipRules: skipRules{dataCommandsOnly, noTLS}},
 		{name: epFloor, binary: self, setup: floorSetup, skipRules: skipRules{smallValuesOnly, noTLS}, constantReply: true},
 	}
@@ -100,7 +100,7 @@ func smallValuesOnly(c class) string {
 	return ""
 }
 
-func needsReplicas(c class) string {
+func skipReasonWithoutReplicas(c class) string {
 	if !c.withReplicas {
 		return "the class has no replicas to read from"
 	}

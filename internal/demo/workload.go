@@ -131,7 +131,7 @@ type writer struct {
 	errors      int
 	lastError   string
 	lastReplyAt time.Time // time of the last successful reply
-	maxGap      time.Duration
+	maxReplyGap time.Duration
 }
 
 // run writes until ctx is done.
@@ -169,7 +169,7 @@ func (w *writer) recordReply(ctx context.Context, n int, err error) {
 		w.acked = append(w.acked, n)
 	}
 	if !w.lastReplyAt.IsZero() {
-		w.maxGap = max(w.maxGap, now.Sub(w.lastReplyAt))
+		w.maxReplyGap = max(w.maxReplyGap, now.Sub(w.lastReplyAt))
 	}
 	w.lastReplyAt = now
 }
@@ -191,7 +191,7 @@ func (load *workload) stats() clientStats {
 		w.mu.Lock()
 		stats.replies += w.replies
 		stats.errors += w.errors
-		stats.maxGap = max(stats.maxGap, w.maxGap)
+		stats.maxGap = max(stats.maxGap, w.maxReplyGap)
 		w.mu.Unlock()
 		stats.reconnects += w.reconnects()
 	}
@@ -202,7 +202,7 @@ func (load *workload) stats() clientStats {
 func (load *workload) resetGap() {
 	for _, w := range load.writers {
 		w.mu.Lock()
-		w.maxGap = 0
+		w.maxReplyGap = 0
 		w.mu.Unlock()
 	}
 }
