@@ -6,8 +6,8 @@
 # "key: value" shows the default, if the key has one. "#key: value" is an optional key.
 #
 # Durations: 1500ms, 30s, 5m. Sizes: bytes, KB, MB, GB, KiB, MiB, GiB.
-# Addresses: host:port. Listener, health and Sentinel addresses also accept go-sockaddr
-# templates: '{{ GetInterfaceIP "eth0" }}:6379'.
+# Addresses: host:port. Listener, announce, health and Sentinel addresses also accept
+# go-sockaddr templates: '{{ GetInterfaceIP "eth0" }}:6379'.
 # ${NAME} is replaced by that environment variable.
 # Put passwords in single quotes. A password_file has one line and is reread when it
 # changes; its path is relative to the working directory. Passwords are never logged.
@@ -26,7 +26,10 @@
 #
 #   HOLDFAST_MASTER         master
 #   HOLDFAST_LISTEN         address; default 0.0.0.0:6379
-#   HOLDFAST_LISTEN_PASSWORD, HOLDFAST_LISTEN_PASSWORD_FILE, HOLDFAST_TRUST
+#   HOLDFAST_LISTEN_PASSWORD, HOLDFAST_LISTEN_PASSWORD_FILE, HOLDFAST_TRUST, HOLDFAST_ANNOUNCE
+#
+# HOLDFAST_SENTINEL_LISTEN, or the flag --sentinel-listen, adds a listener with role: sentinel
+# at that address.
 
 sentinel:
   # holdfast discovers the other Sentinels through any one that responds. List all, so
@@ -81,9 +84,21 @@ listeners:
   - address: 127.0.0.1:6379
     # The master's name in Sentinel.
     master: mymaster
-    # master, or replica: only replicas serve this listener. Writes then get -READONLY, and
-    # commands wait up to hold.max_wait while there is no replica (docs/replicas.md).
+    # master: the master serves this listener.
+    # replica: only replicas serve it. Writes get -READONLY, and commands wait up to
+    #   hold.max_wait while there is no replica (docs/replicas.md).
+    # sentinel: holdfast replies as a Sentinel, and names its other listeners as master and
+    #   replicas (docs/sentinel-endpoint.md). Only address, master, announce, networks,
+    #   proxy_protocol, password, password_file and tls apply.
     role: master
+    # The address that a listener with role: sentinel gives to clients for this listener.
+    # Default: the bound address or, for 0.0.0.0, the IP address that the client connected to.
+    #announce: redis.example.com:6379
+    # Admit only clients from these networks or IP addresses. Default: all.
+    #networks: [10.0.0.0/8, "::1"]
+    # The load balancers that send a PROXY protocol header, version 1 or 2. They must send
+    # one. The address in it is used for networks, the log and holdfast clients.
+    #proxy_protocol: [10.0.9.0/28]
     # shared: clients share a few connections to the master, and get their own for MULTI,
     #   SUBSCRIBE, blocking commands and the like.
     # dedicated: each client has its own connection to the master.

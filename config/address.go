@@ -27,6 +27,12 @@ func (e endpoint) overlaps(o endpoint) bool {
 	return e.port == o.port && e.port != 0 && (e.host == o.host || e.host == "" || o.host == "")
 }
 
+// isLoopback reports whether only this machine can reach e.
+func (e endpoint) isLoopback() bool {
+	ip, _ := netip.ParseAddr(e.host)
+	return ip.IsLoopback() || e.host == "localhost"
+}
+
 // resolveListenAddress expands and validates a listen address in place. For an invalid address it
 // returns the zero endpoint, which overlaps with nothing.
 func (ld *loader) resolveListenAddress(key string, address *string) endpoint {

@@ -15,6 +15,7 @@ func (ld *loader) check() {
 	ld.checkLogin("redis.", ld.Redis.Login)
 	ld.checkClientTLS("redis.tls", &ld.Redis.TLS)
 	bound := ld.checkListeners()
+	ld.checkSentinelEndpoints(bound)
 	ld.checkHealth(bound)
 	ld.checkVIPs()
 	ld.checkHandover(bound)
@@ -133,7 +134,13 @@ func (ld *loader) checkListener(i int, l *Listener) {
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
 		ld.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character", l.Master)
 	}
-	checkOneOf(ld, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica)
+	checkOneOf(ld, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica, RoleSentinel)
+	ld.checkNetworks(i, l)
+	if l.Role == RoleSentinel {
+		ld.rejectDataKeys(i, l)
+		ld.checkServerTLS(listenerKey(i, "tls"), l.TLS)
+		return
+	}
 	checkOneOf(ld, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
 	checkOneOf(ld, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
 	checkOneOf(ld, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)

@@ -58,14 +58,16 @@ type Sentinel struct {
 	AddressMap   map[string]string `yaml:"address_map"`   // maps an announced host or host:port to a reachable one
 }
 
-// Role selects the kind of node that serves a listener's clients.
+// Role selects what serves a listener's clients.
 type Role string
 
 // With RoleMaster the master serves the clients, except for reads that Listener.Reads sends to
-// replicas. With RoleReplica only replicas serve them.
+// replicas. With RoleReplica only replicas serve them. With RoleSentinel holdfast replies as a
+// Sentinel, and names its own listeners as master and replicas.
 const (
-	RoleMaster  Role = "master"
-	RoleReplica Role = "replica"
+	RoleMaster   Role = "master"
+	RoleReplica  Role = "replica"
+	RoleSentinel Role = "sentinel"
 )
 
 // Mode is how a listener's clients share upstreams.
@@ -108,6 +110,10 @@ type Listener struct {
 	PasswordFile string    `yaml:"password_file,omitempty"` // already read into Password
 	Trust        bool      `yaml:"trust"`                   // clients need no password and use the redis login
 	TLS          ServerTLS `yaml:"tls"`                     // TLS for client connections
+
+	Announce      string   `yaml:"announce,omitempty"`       // host:port that clients should connect to, if it differs from Address
+	Networks      Networks `yaml:"networks,omitempty"`       // only these clients are admitted; empty admits all
+	ProxyProtocol Networks `yaml:"proxy_protocol,omitempty"` // the load balancers that send a PROXY header
 
 	MaxWait *Duration `yaml:"max_wait,omitempty"` // overrides hold.max_wait unless nil; see HoldFor
 
@@ -264,7 +270,7 @@ func (c *Config) HoldFor(l Listener) Hold {
 func (c *Config) Masters() map[string]Login {
 	masters := make(map[string]Login)
 	for _, l := range c.Listeners {
-		if masters[l.Master] == (Login{}) {
+		if l.Role != RoleSentinel && masters[l.Master] == (Login{}) {
 			masters[l.Master] = c.LoginFor(l)
 		}
 	}
@@ -274,7 +280,9 @@ func (c *Config) Masters() map[string]Login {
 // LogsInForClients reports whether at least one listener of master authenticates its clients to
 // Redis with holdfast's own login.
 func (c *Config) LogsInForClients(master string) bool {
-	return slices.ContainsFunc(c.Listeners, func(l Listener) bool { return l.Master == master && (l.Trust || l.Password != "") })
+	return slices.ContainsFunc(c.Listeners, func(l Listener) bool {
+		return l.Master == master && l.Role != RoleSentinel && (l.Trust || l.Password != "")
+	})
 }
 
 // String returns the effective configuration as YAML, with secrets redacted. To keep the output

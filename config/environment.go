@@ -72,7 +72,7 @@ func setFromEnv[T ~string](e environment, name, key string, field *T) {
 func (e environment) applyListener() {
 	var set []string
 	for _, name := range []string{
-		"HOLDFAST_LISTEN", "HOLDFAST_MASTER", "HOLDFAST_TRUST",
+		"HOLDFAST_LISTEN", "HOLDFAST_MASTER", "HOLDFAST_TRUST", "HOLDFAST_ANNOUNCE",
 		"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE",
 	} {
 		if e.getenv(name) != "" {
@@ -92,6 +92,7 @@ func (e environment) applyListener() {
 	l.Address = "0.0.0.0:6379" // a container's loopback address is unreachable from outside
 	setFromEnv(e, "HOLDFAST_LISTEN", "listeners[0].address", &l.Address)
 	setFromEnv(e, "HOLDFAST_MASTER", "listeners[0].master", &l.Master)
+	setFromEnv(e, "HOLDFAST_ANNOUNCE", "listeners[0].announce", &l.Announce)
 	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password)
 	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile)
 	if value, ok := e.lookup("HOLDFAST_TRUST", "listeners[0].trust"); ok {

@@ -41,7 +41,7 @@ listeners[0].master: is missing; set the master name that the Sentinels monitor,
 	"max_clients":                `limits.max_clients: 0 is out of range; must be between 1 and 1000000 (line 4)`,
 	"max_wait":                   `hold.max_wait: 1h1m is out of range; must be between 0s and 1h (line 4)`,
 	"max_wait_negative":          `hold.max_wait: -1s is out of range; must be between 0s and 1h (line 4)`,
-	"merge_key":                  `listeners[1]."<<": unknown key; valid keys here: address, master, role, mode, redis, password, password_file, trust, tls, max_wait, reads, consistency, max_lag, prefer, skip_priority_0, acknowledge, acknowledge_timeout, acknowledge_without, max_unreplicated (line 6)`,
+	"merge_key":                  `listeners[1]."<<": unknown key; valid keys here: address, master, role, mode, redis, password, password_file, trust, tls, announce, networks, proxy_protocol, max_wait, reads, consistency, max_lag, prefer, skip_priority_0, acknowledge, acknowledge_timeout, acknowledge_without, max_unreplicated (line 6)`,
 	"mode_unknown":               `listeners[0].mode: "pooled" is invalid; valid values: shared, dedicated, tunnel (line 3)`,
 	"no_listeners":               `listeners: at least one is required; add one here or set HOLDFAST_MASTER`,
 	"no_master":                  `listeners[0].master: is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER (line 3)`,
@@ -67,7 +67,7 @@ listeners[1].reads: "nearest" is invalid; valid values: master, replicas (line 4
 	"max_lag": `listeners[0].max_lag: 500ms is too short: replicas acknowledge once a second, so the minimum is 2s (line 3)
 listeners[1].max_lag: "little" is invalid; write a size like 10MB, a duration like 5s, or both separated by a comma (line 4)
 listeners[2].prefer[1]: "redis-1" is invalid; write an IP address with an optional port, or a network like 10.0.0.0/24 (line 5)`,
-	"role": `listeners[0].role: "sentinel" is invalid; valid values: master, replica (line 3)
+	"role": `listeners[0].role: "arbiter" is invalid; valid values: master, replica, sentinel (line 3)
 listeners[1].role: replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes (line 4)
 listeners[2].role: this listener and listeners[1] use the same replica, so they need the same max_lag, prefer and skip_priority_0 (line 5)`,
 	"second_document":       `found a second YAML document (line 4); the configuration must be a single document`,
@@ -115,7 +115,7 @@ hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 	"tunnel_redis":        `listeners[0].redis: cannot be set in mode tunnel, which forwards bytes without parsing them (line 3)`,
 	"tunnel_trust":        `listeners[0].trust: cannot be set in mode tunnel, which forwards bytes without parsing them (line 3)`,
 	"unknown_key":         `vips: unknown key; valid keys here: sentinel, redis, listeners, hold, failover, limits, drain, handover, health, vip, log (line 4)`,
-	"unknown_key_in_list": `listeners[0].ssl: unknown key; valid keys here: address, master, role, mode, redis, password, password_file, trust, tls, max_wait, reads, consistency, max_lag, prefer, skip_priority_0, acknowledge, acknowledge_timeout, acknowledge_without, max_unreplicated (line 5)`,
+	"unknown_key_in_list": `listeners[0].ssl: unknown key; valid keys here: address, master, role, mode, redis, password, password_file, trust, tls, announce, networks, proxy_protocol, max_wait, reads, consistency, max_lag, prefer, skip_priority_0, acknowledge, acknowledge_timeout, acknowledge_without, max_unreplicated (line 5)`,
 	"unknown_key_nested":  `sentinel.adresses: unknown key; valid keys here: addresses, username, password, password_file, tls, poll_interval, timeout, address_map (line 2)`,
 	"unknown_key_dotted":  `"log.level": unknown key; valid keys here: sentinel, redis, listeners, hold, failover, limits, drain, handover, health, vip, log (line 4)`,
 }

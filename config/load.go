@@ -27,8 +27,16 @@ const (
 // Load reads the configuration from the file at path and from the environment. With an empty path
 // it uses only the environment. The error lists all problems, one per line, each starting with the
 // path of its key.
-func Load(path string) (*Config, error) {
-	d, err := load(path)
+func Load(path string) (*Config, error) { return LoadWithFlags(path, Flags{}) }
+
+// Flags are the settings that can be given on the command line. An empty field is unset.
+type Flags struct {
+	SentinelListen string // address of an additional listener with role: sentinel
+}
+
+// LoadWithFlags is like Load, but also applies flags.
+func LoadWithFlags(path string, flags Flags) (*Config, error) {
+	d, err := load(path, flags)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +47,7 @@ func Load(path string) (*Config, error) {
 // running holdfast. Their environment may lack the variables of the service. In that case the rest
 // of the file cannot be validated, and only errors in the health section are returned.
 func LoadHealth(path string) (Health, error) {
-	d, err := load(path)
+	d, err := load(path, Flags{})
 	if err != nil {
 		return Health{}, err
 	}
@@ -49,14 +57,14 @@ func LoadHealth(path string) (Health, error) {
 	return d.Health, errors.Join(d.errs...)
 }
 
-func load(path string) (d *loader, err error) {
+func load(path string, flags Flags) (d *loader, err error) {
 	var data []byte
 	if path != "" {
 		if data, err = readFile(path, maxFileSize); err != nil {
 			return nil, err
 		}
 	}
-	if d, err = parse(data, os.Getenv); err != nil {
+	if d, err = parse(data, os.Getenv, flags); err != nil {
 		return nil, err
 	}
 	d.warnEmptyVariables(os.LookupEnv)
@@ -67,7 +75,7 @@ func load(path string) (d *loader, err error) {
 // means an empty environment. Parse still reads password files, relative to the working directory,
 // and queries the network interfaces for address templates.
 func Parse(data []byte, getenv func(name string) string) (*Config, error) {
-	d, err := parse(data, getenv)
+	d, err := parse(data, getenv, Flags{})
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +83,7 @@ func Parse(data []byte, getenv func(name string) string) (*Config, error) {
 }
 
 // parse returns an error only if data cannot be decoded. Other errors are collected in the loader.
-func parse(data []byte, getenv func(name string) string) (*loader, error) {
+func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, error) {
 	root, err := parseDocument(data)
 	if err != nil {
 		return nil, withHint(err, data)
@@ -96,6 +104,7 @@ func parse(data []byte, getenv func(name string) string) (*loader, error) {
 		return nil, fmt.Errorf("the configuration has more than %d values after expanding YAML aliases", maxValues)
 	}
 	d.applyEnvironment()
+	d.addSentinelEndpoint(flags.SentinelListen)
 	d.readSecrets()
 	d.check()
 	d.warnEmptyListenerPasswords()
