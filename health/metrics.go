@@ -184,6 +184,8 @@ func (out metricSink) listeners(st proxy.Stats) {
 		out.gauge("clients", "Connected clients.", float64(l.Clients), labels...)
 		out.gauge("listener_bound", "1 if the listener is accepting connections.", boolToFloat(l.Bound), labels...)
 		out.counter("listener_connections_total", "Client connections accepted by the listener.", l.Connections, labels...)
+		out.counter("listener_denied_total", "Clients closed because their address is not in the listener's networks.", l.Denied, labels...)
+		out.counter("listener_bad_proxy_headers_total", "Connections closed because a PROXY header was missing, invalid, or sent by an address that is not in proxy_protocol.", l.BadProxyHeaders, labels...)
 		for kind, n := range map[string]uint64{"read": l.Reads, "write": l.Writes, "blocking": l.Blocking, "other": l.Commands - l.Reads - l.Writes - l.Blocking} {
 			out.counter("listener_commands_total", "Commands accepted by the listener, by kind: read (read-only), write (may write), blocking (may wait for data) or other.",
 				n, append([]string{"kind", kind}, labels...)...)

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"maps"
@@ -154,15 +155,24 @@ func (st *Status) Process() string {
 }
 
 func listenerState(l proxy.ListenerStats) string {
-	switch {
-	case l.Bound && l.TLS != nil && l.TLS.Failed > 0:
-		return fmt.Sprintf("listening (TLS); %s failed, last error: %s", plural(l.TLS.Failed, "handshake"), l.TLS.Last)
-	case l.Bound && l.TLS != nil:
-		return "listening (TLS)"
-	case l.Bound:
-		return "listening"
-	case l.Error != "":
-		return l.Error
+	if !l.Bound {
+		return cmp.Or(l.Error, "not listening")
 	}
-	return "not listening"
+	state := "listening"
+	if l.TLS != nil {
+		state += " (TLS)"
+	}
+	if l.Announce != "" {
+		state += "; announced as " + l.Announce
+	}
+	if l.Denied > 0 {
+		state += "; " + plural(l.Denied, "client") + " not in networks"
+	}
+	if l.BadProxyHeaders > 0 {
+		state += "; " + plural(l.BadProxyHeaders, "bad PROXY header")
+	}
+	if l.TLS != nil && l.TLS.Failed > 0 {
+		state += fmt.Sprintf("; %s failed, last error: %s", plural(l.TLS.Failed, "handshake"), l.TLS.Last)
+	}
+	return state
 }

@@ -15,10 +15,10 @@ import (
 // limits. A client needs no upstream until it has authenticated.
 
 const (
-	textNoAuth     = "-NOAUTH Authentication required.\r\n"
+	textNoAuth     = command.TextNoAuth
 	textExecNoAuth = "-EXECABORT Transaction discarded because of: NOAUTH Authentication required.\r\n"
-	textWrongPass  = "-WRONGPASS invalid username-password pair or user is disabled.\r\n"
-	textHelloAuth  = "-NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time\r\n"
+	textWrongPass  = command.TextWrongPass
+	textHelloAuth  = command.TextHelloAuth
 )
 
 // cmdWrongPass makes the server reply with a WRONGPASS error. A failing AUTH cannot be used for

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/node"
+	"holdfast/proxy/internal/endpoint"
 	"holdfast/sentinel"
 )
 
@@ -124,7 +125,7 @@ func (s *session) hasCommandInFlight(now time.Time) bool {
 // concurrent use.
 func (p *Proxy) CloseClientsAt(addrs []netip.Addr) (closed int) {
 	p.runOnAllLoops(func(l *loop) { closed += l.closeClientsAt(addrs) })
-	return closed
+	return closed + p.closeEndpointClients(func(c endpoint.Client) bool { return slices.Contains(addrs, c.Local) })
 }
 
 // closeClientsAt is CloseClientsAt for one loop. It also closes upstreams on which writes are

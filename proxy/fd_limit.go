@@ -59,7 +59,7 @@ func (f *fdAccounting) init(p *Proxy, cfg *config.Config, loops int) {
 	}
 	f.margin = int64(24 + 8*loops*masters)
 	for _, lis := range cfg.Listeners {
-		f.hasSharedListener = f.hasSharedListener || lis.Mode == config.Shared
+		f.hasSharedListener = f.hasSharedListener || lis.Mode == config.Shared && lis.Role != config.RoleSentinel
 	}
 }
 

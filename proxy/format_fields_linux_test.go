@@ -14,7 +14,7 @@ import (
 // again.
 func sentFields(s *session) []any {
 	return []any{
-		&s.listener, &s.backend, &s.id, &s.fd, &s.relayedBy, &s.state, &s.pending, &s.upstream,
+		&s.listener, &s.backend, &s.id, &s.fd, &s.relayedBy, &s.proxiedPeer, &s.state, &s.pending, &s.upstream,
 		&s.in.buf, &s.in.backlog.chunks, &s.in.lastBlockingSeq, &s.in.stalled,
 		&s.out.buf, &s.out.replyMode, &s.out.failoverNotified,
 		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/config"
 	"holdfast/handover"
 )
 
@@ -222,7 +221,7 @@ func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 
 func (p *Proxy) findListener(address, master string) *listener {
 	for _, lis := range p.listeners {
-		if lis.cfg.Address == address && lis.master.name == master && lis.cfg.Mode != config.Tunnel {
+		if lis.cfg.Address == address && lis.master.name == master && !lis.tunnel && lis.endpoint == nil {
 			return lis
 		}
 	}

@@ -139,10 +139,10 @@ func (p *Proxy) MastersByPort(addr netip.Addr) map[uint16]string {
 }
 
 // portFor returns the port on which clients reach the listener at addr. ok is false if they cannot
-// reach it there, or if it is a TLS or tunnel listener, whose clients cannot migrate.
+// reach it there, or if it is a TLS, tunnel or Sentinel listener, whose clients cannot migrate.
 func (lis *listener) portFor(addr netip.Addr) (port uint16, ok bool) {
 	bound := lis.boundAddr.Load()
-	if lis.tls != nil || lis.tunnel || bound == nil {
+	if lis.tls != nil || lis.tunnel || lis.endpoint != nil || bound == nil {
 		return 0, false
 	}
 	addrPort, err := netip.ParseAddrPort(*bound)

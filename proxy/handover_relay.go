@@ -44,6 +44,9 @@ func (s *session) endpoints() relayInfo {
 	if s.relayedBy != nil {
 		return *s.relayedBy
 	}
+	if s.proxiedPeer != nil {
+		return relayInfo{os.Getpid(), localAddress(s.fd), *s.proxiedPeer}
+	}
 	return relayInfo{os.Getpid(), localAddress(s.fd), peerAddress(s.fd)}
 }
 

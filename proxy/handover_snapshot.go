@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"net/netip"
 	"time"
 
 	"holdfast/proxy/command"
@@ -59,10 +60,11 @@ type sessionSnapshot struct {
 	SinceLastSend int64       `json:"Age,omitempty"` // nanoseconds since the last write to its upstream
 
 	// Release 8f31a87 ignores these fields and resets their values.
-	Waited             int64       `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
-	Attempts           int         `json:"Tries,omitempty"`
-	PinRemaining       uint8       `json:"Run,omitempty"`
-	PinRemainingReason command.Pin `json:"RunWhy,omitempty"`
+	Waited             int64           `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
+	Attempts           int             `json:"Tries,omitempty"`
+	PinRemaining       uint8           `json:"Run,omitempty"`
+	PinRemainingReason command.Pin     `json:"RunWhy,omitempty"`
+	ProxiedPeer        *netip.AddrPort `json:"Peer,omitempty"`
 
 	Stats [4]uint64 `json:"Record,omitzero"` // see sessionStats
 
@@ -157,7 +159,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	snap := sessionSnapshot{
 		Version: snapshotVersion, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
 		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.clientRefs.redirectID,
-		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy,
+		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy, ProxiedPeer: s.proxiedPeer,
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
 		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
@@ -337,7 +339,7 @@ func (snap *sessionSnapshot) decodePending() (*pendingQueue, error) {
 // previous listener.
 func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *command.State) *session {
 	s := &session{
-		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: state,
+		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: state,
 		in:         clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
 		out:        clientOutput{buf: snap.Out, replyMode: snap.ReplyMode, failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
 		lastSend:   sendState{at: l.now.Add(-time.Duration(snap.SinceLastSend))},
@@ -393,7 +395,9 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	} else {
 		s.pending = pending
 	}
-	if snap.migrated {
+	if len(lis.cfg.Networks) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
+		l.closeSession(s, closeDenied)
+	} else if snap.migrated {
 		l.replies.recoverAndDetach(s)
 	}
 	if s.phase == phaseClosed {

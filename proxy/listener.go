@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/loglimit"
+	"holdfast/proxy/internal/endpoint"
 )
 
 // listener accepts clients on one address.
@@ -25,10 +27,13 @@ type listener struct {
 	master          *master
 	tunnel          bool
 	shared          bool
-	guardsWrites    bool         // refuses writes when replicas are missing or lagging
-	readsReplicas   bool         // sends read-only commands to replicas
-	virtual         bool         // the address is a virtual address, which may not be on this machine yet
-	tls             *tlsAcceptor // nil without TLS
+	guardsWrites    bool             // refuses writes when replicas are missing or lagging
+	readsReplicas   bool             // sends read-only commands to replicas
+	virtual         bool             // the address is a virtual address, which may not be on this machine yet
+	tls             *tlsAcceptor     // nil without TLS
+	endpoint        *endpoint.Server // nil unless the role is sentinel
+	access          accessFailures
+	setups          sync.WaitGroup // counts the goroutines that run setUp
 	clients         atomic.Int64
 	registerAddress func(address string) // tells the dialers that the address belongs to holdfast and not to a node
 
@@ -37,10 +42,11 @@ type listener struct {
 
 	inherited *os.File // socket from the old process or from Bind, until listen takes it; if nil, listen binds the address
 
-	socket    atomic.Pointer[net.TCPListener] // the listening socket; nil while not accepting
-	boundAddr atomic.Pointer[string]          // its address; nil while not accepting
-	listenErr atomic.Pointer[string]          // why the listener is not accepting
-	logLimit  loglimit.Limit                  // rate-limits the log messages of serve
+	socket        atomic.Pointer[net.TCPListener] // the listening socket; nil while not accepting
+	boundAddr     atomic.Pointer[string]          // its address; nil while not accepting
+	lastBoundAddr atomic.Pointer[string]          // like boundAddr, but kept afterwards
+	listenErr     atomic.Pointer[string]          // why the listener is not accepting
+	logLimit      loglimit.Limit                  // rate-limits the log messages of serve
 }
 
 func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *listener {
@@ -80,11 +86,14 @@ func (lis *listener) upstreamLogin() config.Login {
 const maxBindRetryInterval = 100 * time.Millisecond
 
 // serve accepts clients until ctx is done. If the address cannot be bound it keeps retrying,
-// because another process may be about to release it. TLS handshakes in progress continue until
+// because another process may be about to release it. Clients that are being set up continue until
 // handshakeCtx is done.
 func (lis *listener) serve(ctx, handshakeCtx context.Context) {
-	defer lis.tls.wait()
+	defer lis.setups.Wait()
 	defer lis.proxy.acceptors.Done()
+	if lis.endpoint != nil {
+		defer lis.endpoint.Drain() // its clients are not handed over; they reconnect
+	}
 	delay := 5 * time.Millisecond
 	for ctx.Err() == nil {
 		ln, err := lis.listen(ctx)
@@ -136,9 +145,10 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 	addr := ln.Addr().String()
 	lis.registerAddress(addr)
 	lis.socket.Store(ln)
+	lis.lastBoundAddr.Store(&addr)
 	lis.boundAddr.Store(&addr)
 	lis.listenErr.Store(nil)
-	lis.proxy.log.Info().Str("address", addr).Str("master", lis.master.name).Str("mode", string(lis.cfg.Mode)).Msg("listening")
+	lis.proxy.log.Info().Str("address", addr).Str("master", lis.master.name).Str("mode", lis.modeName()).Msg("listening")
 	stop := context.AfterFunc(ctx, func() { f.Close() })
 	defer stop()
 	delay := time.Duration(0)
@@ -168,11 +178,16 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListen
 	}
 }
 
-// admit passes a new client to a loop, or rejects it with Redis' maxclients error. A TLS client is
-// rejected without the error, which it could not read before the handshake.
+// admit starts serving a new client, or closes it. At a limit, the client gets Redis' maxclients
+// error, except with TLS, where it could not read it before the handshake.
 func (lis *listener) admit(ctx context.Context, fd int) {
 	p := lis.proxy
 	p.accepted.Add(1)
+	expectHeader, ok := lis.checkPeer(fd) // first, so that a denied client cannot evict another
+	if !ok {
+		closeFD(fd)
+		return
+	}
 	lis.unassigned.Add(1)
 	if limit := lis.exceededLimit(p.clients.Add(1)); limit != "" {
 		p.rejectedClients.Add(1)
@@ -184,11 +199,11 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 			Msg("refused a client because the client limit or the open file limit is reached")
 		return
 	}
-	if lis.tls == nil {
+	if !expectHeader && lis.tls == nil && lis.endpoint == nil {
 		lis.assignToLoop(acceptedConn{fd: fd})
 		return
 	}
-	lis.tls.startHandshake(ctx, lis, fd)
+	lis.setups.Go(func() { lis.setUp(ctx, fd, expectHeader) })
 }
 
 // exceededLimit returns the name of the limit that a new client exceeds, or "". The count already
@@ -233,10 +248,11 @@ func (lis *listener) waitForFD(b fdBudget) bool {
 
 // acceptedConn is a client that no loop owns yet.
 type acceptedConn struct {
-	fd        int
-	id        uint64   // set by assignToLoop
-	tls       *tlsConn // nil without TLS
-	earlyData []byte   // input already read during the TLS handshake
+	fd          int
+	id          uint64          // set by assignToLoop
+	tls         *tlsConn        // nil without TLS
+	earlyData   []byte          // input already read during the TLS handshake
+	proxiedPeer *netip.AddrPort // see session.proxiedPeer
 }
 
 // assignToLoop gives a client an id and passes it to its loop.
@@ -262,8 +278,17 @@ func (lis *listener) releaseClientSlot() {
 	lis.unassigned.Add(-1)
 }
 
+// modeName returns the mode for the log and the statistics. A Sentinel endpoint has no mode of its
+// own, so its role is shown instead.
+func (lis *listener) modeName() string {
+	if lis.endpoint != nil {
+		return string(lis.cfg.Role)
+	}
+	return string(lis.cfg.Mode)
+}
+
 func (lis *listener) stats() ListenerStats {
-	st := ListenerStats{Address: lis.cfg.Address, Master: lis.master.name, Mode: string(lis.cfg.Mode), Clients: int(lis.clients.Load()),
+	st := ListenerStats{Address: lis.cfg.Address, Master: lis.master.name, Mode: lis.modeName(), Role: lis.cfg.Role, Announce: lis.cfg.Announce, Clients: int(lis.clients.Load()),
 		Acknowledge: lis.cfg.Acknowledge, AcknowledgeWithout: lis.cfg.AcknowledgeWithout}
 	if a := lis.boundAddr.Load(); a != nil {
 		st.Address, st.Bound = *a, true
@@ -272,6 +297,12 @@ func (lis *listener) stats() ListenerStats {
 		st.Error = *reason
 	}
 	st.TLS = lis.tls.stats()
+	st.Denied, st.BadProxyHeaders = lis.access.counts()
+	if lis.endpoint != nil {
+		lis.addEndpointStats(&st)
+		return st
+	}
+	st.MaxWait = lis.maxWait().Seconds()
 	for _, l := range lis.proxy.loops {
 		st.add(l.traffic[lis.index].published.Load())
 	}

@@ -128,12 +128,13 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	byName := map[string]*master{}
 	for _, lc := range cfg.Listeners {
 		var tracker viewSource = group.Tracker(lc.Master)
+		role := config.RoleMaster
 		if lc.Role == config.RoleReplica {
-			tracker = group.ReplicaSelector(lc)
+			tracker, role = group.ReplicaSelector(lc), lc.Role
 		}
 		m := byName[tracker.Name()]
 		if m == nil {
-			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: lc.Role, replicaReads: map[string]*replicaReadCounters{}}
+			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, replicaReads: map[string]*replicaReadCounters{}}
 			byName[m.name] = m
 			p.masters = append(p.masters, m)
 		}
@@ -145,6 +146,11 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 			return nil, fmt.Errorf("listener %s: %w", lc.Address, err)
 		}
 		p.listeners, p.listenerHolds = append(p.listeners, lis), append(p.listenerHolds, cfg.HoldFor(lc))
+	}
+	for _, lis := range p.listeners {
+		if lis.cfg.Role == config.RoleSentinel {
+			lis.endpoint = lis.newEndpoint(cfg)
+		}
 	}
 	p.lastClientID.Store(firstClientID())
 	p.lastEventID.Store(uint64(time.Now().UnixMicro()))
@@ -194,6 +200,9 @@ func (p *Proxy) Run(ctx context.Context) {
 	for _, lis := range p.listeners {
 		lis.watchPasswordFiles(watchCtx, &helpers)
 		accepting.Go(func() { lis.serve(p.acceptCtx, handshakeCtx) })
+		if lis.endpoint != nil {
+			helpers.Go(func() { lis.endpoint.Run(watchCtx) })
+		}
 		if lis.tls != nil {
 			accepting.Go(func() { lis.tls.keys.Follow(handshakeCtx, p.log) })
 		}

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"net/netip"
 	"time"
 
 	"holdfast/config"
@@ -10,12 +11,13 @@ import (
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
 // memory beyond this struct.
 type session struct {
-	listener  *listener
-	backend   *backend
-	id        uint64 // the client's CLIENT ID
-	fd        int
-	tls       *tlsConn   // nil without TLS
-	relayedBy *relayInfo // nil if fd is the client's own socket
+	listener    *listener
+	backend     *backend
+	id          uint64 // the client's CLIENT ID
+	fd          int
+	tls         *tlsConn        // nil without TLS
+	relayedBy   *relayInfo      // nil if fd is the client's own socket
+	proxiedPeer *netip.AddrPort // the client's address from a PROXY header; nil without one
 
 	phase    phase
 	state    *command.State // connection state set by commands; nil if there is none yet
@@ -136,7 +138,7 @@ func (s *session) setPhase(p phase) {
 
 // openSession creates the session for a newly accepted client.
 func (l *loop) openSession(conn acceptedConn, lis *listener) {
-	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: l.now.UnixNano()}}
+	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, proxiedPeer: conn.proxiedPeer, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: l.now.UnixNano()}}
 	if !lis.shared {
 		s.pin.reason = command.PinMode
 	}

@@ -76,12 +76,13 @@ const (
 	closeMaxClients                        // the master has reached maxclients, and the slot is needed for a shared upstream
 	closeKilled                            // killed by another client or an operator
 	closeByServer                          // a healthy master closed the client's upstream
+	closeDenied                            // the client is outside the listener's networks after a handover, or sent an unexpected PROXY header
 	numCloseReasons
 )
 
 // String returns the reason as a metric label.
 func (c closeReason) String() string {
-	return [...]string{"done", "client", "slow", "half_reply", "state", "login", "stray_reply", "tunnel", "drain", "drain_deadline", "http", "address", "maxclients", "killed", "server"}[c]
+	return [...]string{"done", "client", "slow", "half_reply", "state", "login", "stray_reply", "tunnel", "drain", "drain_deadline", "http", "address", "maxclients", "killed", "server", "denied"}[c]
 }
 
 // backendCounters are written by one loop and may be read by any goroutine.
@@ -180,12 +181,17 @@ func rlimitNoFile() int64 {
 type ListenerStats struct {
 	Address string `json:"address"` // the bound address, or the configured one while it is not bound
 	Master  string `json:"master"`
-	Mode    string `json:"mode"`
+	Mode    string `json:"mode"` // shared, dedicated, tunnel, or sentinel for a Sentinel endpoint
 	Clients int    `json:"clients"`
 	Bound   bool   `json:"bound"`
 	Error   string `json:"error,omitempty"` // why the listener is not accepting clients
 	TLS     *TLS   `json:"tls,omitempty"`   // absent without TLS
 	Traffic
+
+	Role            config.Role `json:"role"`
+	Announce        string      `json:"announce,omitempty"` // the configured address for clients, if any
+	Denied          uint64      `json:"denied"`             // clients closed because they are not in the listener's networks
+	BadProxyHeaders uint64      `json:"bad_proxy_headers"`  // connections closed because a PROXY header was missing, invalid or unexpected
 
 	MaxWait            float64               `json:"max_wait"`            // maximum time in seconds that a command from its clients is held
 	Acknowledge        config.Replicas       `json:"acknowledge"`         // which nodes must have a write before the client gets the reply
@@ -263,9 +269,7 @@ func (p *Proxy) Stats() Stats {
 		Bounds:      p.bounds(),
 	}}
 	for _, lis := range p.listeners {
-		ls := lis.stats()
-		ls.MaxWait = lis.maxWait().Seconds()
-		st.Listeners = append(st.Listeners, ls)
+		st.Listeners = append(st.Listeners, lis.stats())
 	}
 	for _, m := range p.masters {
 		ms := MasterStats{Name: m.name, Waiting: int(m.waiting.Load()), MaxWait: p.maxWait(m).Seconds(), Counters: p.counters(m)}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/endpoint"
 	"holdfast/resp"
 )
 
@@ -81,7 +82,7 @@ const clientListBatchSize = 256
 
 // Clients returns all clients, oldest first. It is safe for concurrent use.
 func (p *Proxy) Clients() []ClientStats {
-	all := []ClientStats{}
+	all := append([]ClientStats{}, p.endpointClients(time.Now())...)
 	for _, l := range p.loops {
 		for from, more := 0, true; more; from += clientListBatchSize {
 			ran := l.runSync(func(l *loop) {
@@ -156,5 +157,5 @@ func commandDisplayName(t *command.Table, cmd []byte) string {
 // concurrent use.
 func (p *Proxy) Kill(id uint64) (found bool) {
 	p.loopForClient(id).runSync(func(l *loop) { found = l.local.killClient(id) })
-	return found
+	return found || p.closeEndpointClients(func(c endpoint.Client) bool { return c.ID == id }) > 0
 }

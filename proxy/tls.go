@@ -29,7 +29,7 @@ const (
 )
 
 // tlsTransport is the net.Conn underneath a tls.Conn. During the handshake, which runs in its own
-// goroutine, it uses the socket. Afterwards it uses two buffers.
+// goroutine, it uses the socket. Once a loop owns the connection, it uses two buffers.
 type tlsTransport struct {
 	net.Conn                // nil once a loop owns the socket
 	in              []byte  // ciphertext that the tls.Conn has not read yet

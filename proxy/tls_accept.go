@@ -5,7 +5,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
-	"os"
+	"net/netip"
 	"runtime"
 	"sync"
 	"time"
@@ -18,10 +18,9 @@ import (
 // because it waits for the client and uses a millisecond of CPU, and a loop may do neither. Their
 // number is limited by limits.max_clients and the open file limit.
 type tlsAcceptor struct {
-	keys       *config.Keys
-	limits     *tlsLimits
-	handshakes sync.WaitGroup
-	timeout    time.Duration // for one handshake
+	keys    *config.Keys
+	limits  *tlsLimits
+	timeout time.Duration // for one handshake
 
 	mu       sync.Mutex // guards the fields below
 	cfg      *tls.Config
@@ -105,42 +104,16 @@ func (tr *tlsTransport) releaseCPU() {
 	}
 }
 
-// startHandshake runs a client's handshake in a new goroutine and then assigns the client to a
-// loop. The handshake is limited by tlsHandshakeTimeout and ctx.
-func (a *tlsAcceptor) startHandshake(ctx context.Context, lis *listener, fd int) {
-	a.handshakes.Go(func() {
-		conn, peer, err := a.handshake(ctx, fd)
-		if err == nil {
-			lis.assignToLoop(conn)
-			return
-		}
-		lis.releaseClientSlot()
-		if ctx.Err() == nil {
-			a.recordFailure(lis, peer, err)
-		}
-	})
-}
-
-// handshake takes ownership of fd. It returns a new descriptor for the same connection, or closes
-// the connection on error. peer is the client's address, if known.
-func (a *tlsAcceptor) handshake(ctx context.Context, fd int) (conn acceptedConn, peer string, err error) {
-	f := os.NewFile(uintptr(fd), "client")
-	nc, err := net.FileConn(f)
-	f.Close()
-	if err != nil {
-		return conn, "", err
-	}
-	defer nc.Close()
-	if addr := nc.RemoteAddr(); addr != nil {
-		peer = addr.String()
-	}
+// handshake runs a client's handshake, limited by tlsHandshakeTimeout and ctx. The result still
+// uses nc.
+func (a *tlsAcceptor) handshake(ctx context.Context, nc net.Conn, peer netip.AddrPort) (*tlsConn, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
 	ctx, evict := context.WithCancelCause(ctx)
 	defer evict(nil)
-	handshakeTicket, err := a.limits.inProgress.acquire(ctx, sourcePrefix(peer), evict)
+	handshakeTicket, err := a.limits.inProgress.acquire(ctx, sourcePrefix(peer.String()), evict)
 	if err != nil {
-		return conn, peer, err
+		return nil, err
 	}
 	defer handshakeTicket.release()
 	t := &tlsConn{transport: tlsTransport{Conn: nc, handshakeTicket: handshakeTicket}}
@@ -151,26 +124,17 @@ func (a *tlsAcceptor) handshake(ctx context.Context, fd int) (conn acceptedConn,
 	if ctx.Err() != nil {
 		err = context.Cause(ctx)
 	}
-	if err != nil {
-		return conn, peer, err
-	}
-	if conn.earlyData, err = t.detach(); err != nil {
-		return conn, peer, err
-	}
-	conn.tls = t
-	conn.fd, err = dupConn(nc)
-	nc.Close() // close now: releasing the ticket may wait for a lock, and only one descriptor is budgeted
-	return conn, peer, err
+	return t, err
 }
 
 // recordFailure counts a failed handshake. Logging is rate-limited, because any host that can reach
 // the port can cause failures.
-func (a *tlsAcceptor) recordFailure(lis *listener, peer string, err error) {
+func (a *tlsAcceptor) recordFailure(lis *listener, peer netip.AddrPort, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.failures.Failed++
 	a.failures.Last = err.Error()
-	a.logLimit.Event(time.Now(), "handshake", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer).Str("reason", a.failures.Last).Str("why", a.failures.Last).Uint64("failed_so_far", a.failures.Failed).
+	a.logLimit.Event(time.Now(), "handshake", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer.String()).Str("reason", a.failures.Last).Str("why", a.failures.Last).Uint64("failed_so_far", a.failures.Failed).
 		Msg("TLS handshake with a client failed")
 }
 
@@ -183,11 +147,4 @@ func (a *tlsAcceptor) stats() *TLS {
 	st, certs := a.failures, a.keys.Current()
 	st.Expires, st.Fault = certs.Expires(), certs.Fault
 	return &st
-}
-
-// wait returns when no handshake is running.
-func (a *tlsAcceptor) wait() {
-	if a != nil {
-		a.handshakes.Wait()
-	}
 }

@@ -99,15 +99,7 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	fd, err := dupConn(nc)
-	if nc.Close(); err != nil {
-		t.Fatal(err)
-	}
-	_, from, err := acceptor.handshake(t.Context(), fd)
-	if from != half.nc.LocalAddr().String() {
-		t.Errorf("client address = %q, want that of the test connection", from)
-	}
-	if !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := acceptor.handshake(t.Context(), nc, nc.RemoteAddr().(*net.TCPAddr).AddrPort()); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("partial handshake: err = %v, want a timeout", err)
 	}
 	half.expectClosed()

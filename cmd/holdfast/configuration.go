@@ -15,11 +15,25 @@ import (
 
 const configFlagUsage = "configuration `file`; without it, only environment variables are used (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
 
-// loadConfig reads a configuration and prints all its errors, one per line.
-func loadConfig(file string, out streams) (*config.Config, error) {
-	cfg, err := config.Load(file)
+// configInput is the part of the command line that selects a configuration.
+type configInput struct {
+	file  string
+	flags config.Flags
+}
+
+// configFlags defines the flags that run, check and doctor share.
+func configFlags(flags *flag.FlagSet) *configInput {
+	in := &configInput{}
+	flags.StringVar(&in.file, "c", "", configFlagUsage)
+	flags.StringVar(&in.flags.SentinelListen, "sentinel-listen", "", "add a Sentinel endpoint at this `address`, for clients that are configured for Sentinel (default $HOLDFAST_SENTINEL_LISTEN)")
+	return in
+}
+
+// load reads the configuration and prints all its errors, one per line.
+func (in configInput) load(out streams) (*config.Config, error) {
+	cfg, err := config.LoadWithFlags(in.file, in.flags)
 	if err != nil {
-		printConfigErrors(file, err, out)
+		printConfigErrors(in.file, err, out)
 	}
 	return cfg, err
 }
@@ -48,22 +62,22 @@ holdfast check /etc/holdfast/holdfast.yaml --print`
 
 // checkCommand implements "holdfast check".
 func checkCommand(flags *flag.FlagSet) action {
-	configFlag := flags.String("c", "", configFlagUsage)
+	in := configFlags(flags)
 	printConfig := flags.Bool("print", false, "print the effective configuration, with defaults filled in and passwords masked")
 	return func(_ context.Context, file string, out streams) int {
-		if file != "" && *configFlag != "" {
+		if file != "" && in.file != "" {
 			fmt.Fprintln(out.err, "holdfast: two configuration files given; use either FILE or -c FILE")
 			return exitUsage
 		}
-		file = cmp.Or(file, *configFlag)
-		cfg, err := loadConfig(file, out)
+		in.file = cmp.Or(file, in.file)
+		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
 		}
 		if *printConfig {
 			fmt.Fprint(out.out, cfg)
 		} else {
-			fmt.Fprintf(out.out, "the configuration in %s is valid\n", configSource(file))
+			fmt.Fprintf(out.out, "the configuration in %s is valid\n", configSource(in.file))
 		}
 		for _, warning := range cfg.Warnings() {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)

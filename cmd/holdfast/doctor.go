@@ -27,10 +27,10 @@ const examplesDoctor = `holdfast doctor -c /etc/holdfast/holdfast.yaml`
 
 // doctorCommand implements "holdfast doctor".
 func doctorCommand(flags *flag.FlagSet) action {
-	file := flags.String("c", "", configFlagUsage)
+	in := configFlags(flags)
 	asJSON := flags.Bool("json", false, "print the problems as JSON")
 	return func(ctx context.Context, _ string, out streams) int {
-		cfg, err := loadConfig(*file, out)
+		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
 		}

@@ -21,6 +21,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
 	"holdfast/legible"
@@ -481,6 +482,11 @@ func (srv server) adoptionFinished() bool {
 
 // reportSummary logs the handover statistics and sends them to the successor.
 func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
+	for _, l := range remaining.Listeners {
+		if l.Role == config.RoleSentinel { // its clients are about to be closed
+			remaining.Clients = max(0, remaining.Clients-l.Clients)
+		}
+	}
 	r.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
 		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
 		Dur("linger_ms", time.Duration(r.cfg.Handover.Linger)).Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")

@@ -33,24 +33,26 @@ again and takes over all clients without disconnecting them.`
 
 const examplesRun = `holdfast run -c /etc/holdfast/holdfast.yaml
 # Without a configuration file:
-HOLDFAST_SENTINELS=10.0.0.1:26379 HOLDFAST_MASTER=mymaster holdfast run`
+HOLDFAST_SENTINELS=10.0.0.1:26379 HOLDFAST_MASTER=mymaster holdfast run
+# Also serve clients that are configured for Sentinel:
+holdfast run -c /etc/holdfast/holdfast.yaml --sentinel-listen 127.0.0.1:26380`
 
 // runCommand implements "holdfast run".
 func runCommand(flags *flag.FlagSet) action {
-	file := flags.String("c", "", configFlagUsage)
-	return func(ctx context.Context, _ string, out streams) int { return serve(ctx, *file, out) }
+	in := configFlags(flags)
+	return func(ctx context.Context, _ string, out streams) int { return serve(ctx, *in, out) }
 }
 
-// serve runs the proxy with the configuration from file, or from the environment if file is empty.
-func serve(ctx context.Context, file string, out streams) int {
+// serve runs the proxy with the given configuration.
+func serve(ctx context.Context, in configInput, out streams) int {
 	prev, err := receiveInheritedState()
 	if err != nil {
 		fmt.Fprintln(out.err, "holdfast: cannot take over from the old process:", err)
 		return exitFailure
 	}
-	cfg, err := loadConfig(file, out)
+	cfg, err := in.load(out)
 	if err != nil {
-		prev.reportFailure(fmt.Errorf("cannot load the configuration from %s: %w", configSource(file), err))
+		prev.reportFailure(fmt.Errorf("cannot load the configuration from %s: %w", configSource(in.file), err))
 		return exitUsage
 	}
 	log, queue := newLog(cfg.Log, out.err)
@@ -63,7 +65,7 @@ func serve(ctx context.Context, file string, out streams) int {
 	signal.Ignore(syscall.SIGPIPE)
 
 	b := buildInfo()
-	log.Info().Int("pid", os.Getpid()).Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(file)).Msg("holdfast is starting")
+	log.Info().Int("pid", os.Getpid()).Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(in.file)).Msg("holdfast is starting")
 	for _, warning := range cfg.Warnings() {
 		log.Warn().Str("reason", warning).Msg("possible mistake in the configuration")
 	}

@@ -16,6 +16,13 @@ const (
 	replyNoProto         = "-NOPROTO unsupported protocol version\r\n"
 )
 
+// The server's replies to a client that is not logged in, or whose login fails.
+const (
+	TextNoAuth    = "-NOAUTH Authentication required.\r\n"
+	TextWrongPass = "-WRONGPASS invalid username-password pair or user is disabled.\r\n"
+	TextHelloAuth = "-NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time\r\n"
+)
+
 // Login is a parsed AUTH or HELLO.
 type Login struct {
 	Given      bool // the command contains credentials

@@ -1,0 +1,120 @@
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"holdfast/loglimit"
+	"holdfast/proxy/internal/proxyheader"
+)
+
+// A listener's networks and proxy_protocol decide who may connect, and which address counts as the
+// client's. Both are applied once for each connection.
+
+// proxyHeaderTimeout is how long a load balancer may take to send its header. The specification
+// asks for at least 3 seconds, to cover a retransmission.
+const proxyHeaderTimeout = 5 * time.Second
+
+// accessFailures counts and logs the connections that a listener has closed because of these two
+// keys. It is safe for concurrent use.
+type accessFailures struct {
+	mu         sync.Mutex
+	denied     uint64
+	badHeaders uint64
+	logLimit   loglimit.Limit
+}
+
+func (a *accessFailures) counts() (denied, badHeaders uint64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.denied, a.badHeaders
+}
+
+// checkNetworks reports whether the listener admits a client. If not, it counts and logs it.
+func (lis *listener) checkNetworks(client netip.AddrPort) bool {
+	if lis.cfg.Admits(client.Addr()) {
+		return true
+	}
+	a := &lis.access
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.denied++
+	a.logLimit.Event(time.Now(), "denied", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", client.String()).
+		Msg("closed a client whose address is not in the listener's networks")
+	return false
+}
+
+// recordBadHeader counts and logs a PROXY header that is missing, invalid or unexpected.
+func (lis *listener) recordBadHeader(sender netip.AddrPort, reason string) {
+	a := &lis.access
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.badHeaders++
+	a.logLimit.Event(time.Now(), "header", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("sender", sender.String()).Str("reason", reason).
+		Msg("closed a connection because of its PROXY header; check proxy_protocol and the load balancer")
+}
+
+const reasonUnexpectedHeader = "the sender is not listed in proxy_protocol, or has sent a second header"
+
+// checkPeer checks a new connection by the address of its socket. If that is a load balancer's, the
+// client is checked later, by readProxyHeader.
+func (lis *listener) checkPeer(fd int) (expectHeader, ok bool) {
+	if len(lis.cfg.Networks) == 0 && len(lis.cfg.ProxyProtocol) == 0 {
+		return false, true
+	}
+	switch peer := peerAddress(fd); {
+	case !peer.IsValid(): // already reset
+		return false, false
+	case lis.cfg.ProxyProtocol.Contains(peer.Addr()):
+		return true, true
+	default:
+		return false, lis.checkNetworks(peer)
+	}
+}
+
+// readProxyHeader reads the header of a load balancer and returns the address of its client. For a
+// header without one, that is the load balancer's own. ok is false if the connection must be
+// closed.
+func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender netip.AddrPort) (client netip.AddrPort, ok bool) {
+	_ = nc.SetReadDeadline(time.Now().Add(proxyHeaderTimeout))
+	stop := context.AfterFunc(ctx, func() { nc.Close() })
+	client, err := proxyheader.Read(nc)
+	stop()
+	_ = nc.SetReadDeadline(time.Time{})
+	switch {
+	case ctx.Err() != nil, err == io.EOF, errors.Is(err, syscall.ECONNRESET): // a TCP health check only connects and closes
+		return client, false
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		err = fmt.Errorf("no complete PROXY header arrived within %v", proxyHeaderTimeout)
+	}
+	if err != nil {
+		lis.recordBadHeader(sender, err.Error())
+		return client, false
+	}
+	if !client.IsValid() {
+		client = sender
+	}
+	return client, lis.checkNetworks(client)
+}
+
+// rejectProxyHeader closes a client that has sent a PROXY header where a command was expected.
+func (l *requestHandler) rejectProxyHeader(s *session) bool {
+	if s.stallIfPending() {
+		return false
+	}
+	s.listener.recordBadHeader(s.endpoints().Peer, reasonUnexpectedHeader)
+	s.countAccepted(1)
+	s.backend.countRefused(s, refusedProtocol)
+	if l.replies.sendLocalReply(s, proxyheader.TextUnexpected) {
+		l.closeAfterFlush(s, closeDenied)
+	}
+	return false
+}

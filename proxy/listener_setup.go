@@ -1,0 +1,75 @@
+package proxy
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+)
+
+// setUp does the steps of accepting a client that may block: it reads the PROXY header and runs the
+// TLS handshake. It then passes the client to a loop or to the Sentinel endpoint. It runs in its
+// own goroutine, and takes ownership of fd.
+func (lis *listener) setUp(ctx context.Context, fd int, expectHeader bool) {
+	peer := peerAddress(fd)
+	f := os.NewFile(uintptr(fd), "client")
+	nc, err := net.FileConn(f)
+	f.Close()
+	if err != nil {
+		lis.releaseClientSlot()
+		lis.logSetupError(peer, err)
+		return
+	}
+	if !lis.setUpConn(ctx, nc, peer, expectHeader) {
+		nc.Close()
+		lis.releaseClientSlot()
+	}
+}
+
+// setUpConn reports whether the client has a new owner.
+func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.AddrPort, expectHeader bool) (ok bool) {
+	var conn acceptedConn
+	if expectHeader {
+		if peer, ok = lis.readProxyHeader(ctx, nc, peer); !ok {
+			return false
+		}
+		conn.proxiedPeer = &peer
+	}
+	var err error
+	if lis.tls != nil {
+		if conn.tls, err = lis.tls.handshake(ctx, nc, peer); err == nil && lis.endpoint == nil {
+			conn.earlyData, err = conn.tls.detach()
+		}
+		if err != nil {
+			if ctx.Err() == nil {
+				lis.tls.recordFailure(lis, peer, err)
+			}
+			return false
+		}
+	}
+	if lis.endpoint != nil {
+		if conn.tls != nil {
+			nc = conn.tls.conn
+		}
+		lis.assignToEndpoint(nc, peer)
+		return true
+	}
+	if conn.fd, err = dupConn(nc); err != nil {
+		lis.logSetupError(peer, err)
+		return false
+	}
+	nc.Close()
+	lis.assignToLoop(conn)
+	return true
+}
+
+// logSetupError logs that a client's descriptor could not be duplicated.
+func (lis *listener) logSetupError(peer netip.AddrPort, err error) {
+	lis.proxy.rejectedClients.Add(1)
+	a := &lis.access
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.logLimit.Event(time.Now(), "setup", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer.String()).Str("reason", err.Error()).
+		Msg("closed a new client for lack of a file descriptor")
+}
