@@ -6,7 +6,6 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -187,10 +186,14 @@ func (c *checkedConn) Write(p []byte) (int, error) {
 // applyDrainDeadlines limits the next read and write if the server is draining. It is safe for
 // concurrent use.
 func (c *checkedConn) applyDrainDeadlines() {
-	if closeBy := c.shared.closeBy.Load(); closeBy != nil {
-		_ = c.SetReadDeadline(slices.MinFunc([]time.Time{*closeBy, time.Now().Add(quietPeriod)}, time.Time.Compare))
-		_ = c.SetWriteDeadline(closeBy.Add(quietPeriod))
+	start := c.shared.drainStart.Load()
+	if start == nil {
+		return
 	}
+	now := time.Now()
+	left := drainTimeout - min(now.Sub(*start), now.Sub(c.client.since))
+	_ = c.SetReadDeadline(now.Add(min(left, quietPeriod)))
+	_ = c.SetWriteDeadline(now.Add(left + quietPeriod))
 }
 
 // fail sends an error reply, and returns an error that makes redcon close the connection.

@@ -51,7 +51,7 @@ type sharedState struct {
 	connections, commands, bytesIn, bytesOut atomic.Uint64
 
 	largeBytes atomic.Int64              // see checkedConn.reserve
-	closeBy    atomic.Pointer[time.Time] // nil until Drain
+	drainStart atomic.Pointer[time.Time] // nil until Drain
 }
 
 // New returns a Server. It serves no client until Run is called.
@@ -103,8 +103,7 @@ const (
 
 // Drain starts closing current and future clients, each between two commands. It does not wait.
 func (s *Server) Drain() {
-	closeBy := time.Now().Add(drainTimeout)
-	if !s.shared.closeBy.CompareAndSwap(nil, &closeBy) {
+	if !s.shared.drainStart.CompareAndSwap(nil, new(time.Now())) {
 		return
 	}
 	for _, c := range s.snapshot() {
