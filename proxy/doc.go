@@ -15,7 +15,7 @@
 //     still in flight. The counters satisfy accepted + taken over = answered + refused + cut +
 //     in flight + handed over.
 //   - Only connection state that a node has acknowledged is replayed on a new upstream.
-//   - A command is resent only if it is read-only or known not to have been executed.
+//   - A command is resent only if it changes nothing or is known not to have been executed.
 //
 // # Reading order
 //

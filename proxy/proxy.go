@@ -100,9 +100,6 @@ type master struct {
 // route looks up a command in the command table.
 func (m *master) route(cmd []byte) command.Route { return m.commandTable.Load().Lookup(cmd) }
 
-// isRead reports whether a command is read-only.
-func (m *master) isRead(cmd []byte) bool { return m.route(cmd).Reads }
-
 // isNotReplicated reports whether a command is never propagated to replicas.
 func (m *master) isNotReplicated(cmd []byte) bool { return m.route(cmd).Local() }
 

@@ -20,9 +20,13 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 	case streamPush:
 		return true
 	case streamDiscard:
-		if p := s.pending; p.hasRetries() && p.currentEntry() != nil {
+		switch p := s.pending; {
+		case p == nil || p.currentEntry() == nil:
+		case p.hasRetries():
 			u.processReplyAfterRefusal(nil)
-		} else if p != nil && p.currentEntry() != nil {
+		case p.currentEntry().inspect && u.state != upstreamDead:
+			l.retryAfterRoleMismatch(u) // see inspectLargeReply
+		default:
 			u.applyDiscardedReply(p.currentEntry())
 		}
 		return false
@@ -234,10 +238,10 @@ func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 }
 
 // isStaleWriteReply reports whether the next reply for s, which starts with frame, acknowledges a
-// write that the next master may never see. The result of a read is valid whichever node is master,
-// and so is an error, unless a script wrote something before it failed. At the end of a streamed
-// reply, frame is nil and the result is false: the client must get the rest, and the write was
-// executed before the reply began.
+// write that the next master may never see. The result of a read or query is valid whichever node
+// is master, and so is an error, unless a script wrote something before it failed. At the end of a
+// streamed reply, frame is nil and the result is false: the client must get the rest, and the write
+// was executed before the reply began.
 func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	if !u.staleMaster || len(frame) == 0 || s.pending == nil || s.pending.currentEntry() == nil {
 		return false
@@ -245,7 +249,7 @@ func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	m, e, cmd := u.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
 	switch {
 	case e.kind == command.Exec:
-		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.AllQueued(m.isRead)
+		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.AllQueued(m.isRepeatable)
 	case e.kind == command.Multi || e.kind.Resendable(cmd):
 		return false
 	case frame[0] == '-' && !m.allowsCustomErrors(e, cmd):
@@ -253,7 +257,7 @@ func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	case resp.IsNull(frame) && m.route(cmd).Blocks:
 		return false // a blocking command that timed out has not consumed anything
 	}
-	return !m.route(cmd).Reads
+	return !m.isRepeatable(cmd)
 }
 
 // applyDiscardedReply handles the end of a large reply that was discarded, usually because of

@@ -21,10 +21,7 @@ func (m *master) needsNoInspection(cmd []byte) bool {
 }
 
 // isRepeatable reports whether a command may run again on another node.
-func (m *master) isRepeatable(cmd []byte) bool {
-	r := m.route(cmd)
-	return r.Reads || r.ReportsRole
-}
+func (m *master) isRepeatable(cmd []byte) bool { return m.commandTable.Load().Repeatable(cmd) }
 
 // needsInspection reports whether the reply to e, the current entry, must be inspected.
 func (s *session) needsInspection(e *pendingEntry) bool {
@@ -90,13 +87,16 @@ func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 }
 
 // inspectLargeReply inspects the start of a reply that is about to be streamed, and reports whether
-// it may be delivered. If not, an EXEC closes its client, and an INFO gets an error.
+// it may be delivered. If not, an INFO is resent, and an EXEC gets an error or closes its client.
 func (u *upstream) inspectLargeReply(part []byte) bool {
 	s, m := u.session, u.backend.master
 	if e := s.pending.currentEntry(); !s.needsInspection(e) {
 		return true
 	} else if e.kind != command.Exec {
 		return !m.replyReportsReplica(s.pending.currentCommand(), part)
+	}
+	if u.staleMaster && !s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).ReportsRole }) {
+		return false // the node may have been demoted, and its role may come later in the reply
 	}
 	valid := true
 	s.state.AllQueued(func(cmd []byte) bool {

@@ -225,6 +225,6 @@ func (p *pendingQueue) canResendAll(m *master) bool {
 			return false
 		}
 		route := m.route(cmd)
-		return e.kind != command.Plain || e.flags != 0 || !route.Reads || route.Pauses
+		return e.kind != command.Plain || e.flags != 0 || route.Pauses || route.Kills || !m.isRepeatable(cmd)
 	})
 }

@@ -192,3 +192,17 @@ func TestLargePipelinesAreNotRerouted(t *testing.T) {
 		t.Errorf("%d commands were resent, want at most half", n)
 	}
 }
+
+// A query does not wait behind another client's slow command on a shared upstream.
+func TestStalledQueriesAreRerouted(t *testing.T) {
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
+	c, culprit := env.dial(), env.dial()
+	c.doExpect(pong, "PING")
+	gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
+	culprit.sendCommand("GET", "k")
+	env.awaitCommand(a, "GET")
+	c.doExpectPrefix("*3\r\n"+bulk("master"), "ROLE")
+	gate.open()
+	culprit.expect(bulk("slow"))
+}

@@ -210,10 +210,10 @@ func (p *pendingQueue) txStates(inMulti bool) []txStatus {
 	return states
 }
 
-// markReadOnlyTxRetryable changes txExecuting to txQueued for transactions that are read-only and
-// fully retained, because they are safe to run again.
+// markReadOnlyTxRetryable changes txExecuting to txQueued for transactions that change nothing and
+// are fully retained, because they are safe to run again.
 func (s *session) markReadOnlyTxRetryable(states []txStatus) {
-	start, readOnly := 0, s.state.AllQueued(s.backend.master.isRead)
+	start, readOnly := 0, s.state.AllQueued(s.backend.master.isRepeatable)
 	at := s.pending.headOff
 	for i, e := range s.pending.entries[s.pending.head:] {
 		cmd := s.pending.log[at : at+int(e.size)]
@@ -222,7 +222,7 @@ func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 		case states[i] == txExecuting && e.kind == command.Multi:
 			continue
 		case states[i] == txExecuting && e.kind != command.Exec:
-			readOnly = readOnly && e.size > 0 && e.flags&flagLarge == 0 && s.backend.master.isRead(cmd)
+			readOnly = readOnly && e.size > 0 && e.flags&flagLarge == 0 && s.backend.master.isRepeatable(cmd)
 			continue
 		case states[i] == txExecuting && readOnly:
 			for j := start; j <= i; j++ {
@@ -290,8 +290,9 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 	case tx == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // not txExecuting, so this EXEC is safe to resend
 		resend(cmd)
 	default:
-		reissued, route := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)), s.backend.master.route(cmd)
-		safeToResend := route.Reads || route.ReportsRole || route.Writes && s.backend.master.role == config.RoleReplica // a replica just refuses writes
+		table := s.backend.master.commandTable.Load()
+		reissued := table.Reissue(cmd, l.now.Sub(s.lastSend.at))
+		safeToResend := table.Repeatable(cmd) || s.backend.master.role == config.RoleReplica && table.RefusedByReplica(cmd)
 		switch {
 		case reissued != nil && !s.in.peerClosed && (safeToResend || l.proxy.reissueBlocking):
 			resend(reissued)

@@ -26,7 +26,7 @@ type Route struct {
 	// Kills means that the command is allowed while a script runs, like SCRIPT KILL and FUNCTION
 	// STATS. It must not depend on a new connection, whose setup a busy server would reject.
 	Kills bool
-	// Reads means that the command is read-only, and thus safe to resend.
+	// Reads means that the command is read-only, and thus safe to resend. See also Table.Repeatable.
 	Reads bool
 	// Writes means that the command may write: it has the write or may_replicate flag, or is a
 	// scripting command that is not read-only.

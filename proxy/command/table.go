@@ -101,9 +101,9 @@ func (flags flagSet) route(name string, hasSubcommands bool) Route {
 	r.Pauses = r.Pauses || r.Writes
 	r.Blocks = flags&flagBlocking != 0
 	r.Fast = flags&flagFast != 0
-	// A cursor is only valid on the node that returned it, and TOUCH must reach the node that
-	// evicts keys.
-	r.Roams = r.Reads && !r.Writes && !strings.HasSuffix(name, "scan") && name != "touch"
+	// A cursor is only valid on the node that returned it, TOUCH must reach the node that evicts
+	// keys, and each node has its own clock.
+	r.Roams = r.Reads && !r.Writes && !strings.HasSuffix(name, "scan") && name != "touch" && name != "time"
 	r.Worded = r.Worded || flags&flagModule != 0
 	if r.Pin == PinNone && r.Kind != Script && !r.needsArgs {
 		r.applyFlags(flags, name)
