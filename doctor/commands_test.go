@@ -39,7 +39,7 @@ func TestACLCommandIsShellQuoted(t *testing.T) {
 	d.cfg.Sentinel.Login = config.Login{Username: "r&d", Password: "secret"}
 	d.cfg.Sentinel.Timeout = config.Duration(time.Minute)
 	l := &troubleList{}
-	checkSentinelACL(t.Context(), l, d.cfg, sentinel.Stats{Sentinels: []sentinel.SentinelStats{{Address: d.Sentinels[0].Addr, Connected: true}}}, "mymaster")
+	checkSentinelCommands(t.Context(), l, d.cfg, sentinel.Stats{Sentinels: []sentinel.SentinelStats{{Address: d.Sentinels[0].Addr, Connected: true}}}, "mymaster")
 	if got := shellArgs(t, l.troubles, "rights-missing"); !strings.HasSuffix(got, "<SETUSER><r&d><+sentinel|ckquorum><+sentinel|failover>") {
 		t.Error(got)
 	}

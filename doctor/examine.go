@@ -2,10 +2,12 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -26,12 +28,12 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	if !running {
 		checkHost(l, cfg)
 	}
+	checkAnnouncedHosts(l, cfg)
 	failover := cfg.Failover
 	failover.DemoteOldMaster = false
 	group := sentinel.New(cfg.Sentinel, failover, cfg.Masters(), cfg.Redis.TLS, zerolog.Nop())
 	for _, listener := range cfg.Listeners {
-		isUnbound := func(t Trouble) bool { return t.ID == "listener-unbound" && t.About == listener.Address }
-		if !slices.ContainsFunc(l.troubles, isUnbound) { // do not register an address that is in use as holdfast's own: the Redis node itself may be listening there
+		if !l.has("listener-unbound", listener.Address) { // do not register an address that is in use as holdfast's own: the Redis node itself may be listening there
 			group.AddListenAddress(listener.Address)
 		}
 	}
@@ -59,19 +61,25 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	announcedCfg := *cfg
 	announcedCfg.Sentinel.TLS = group.Sentinels().TLS // accepts the names that discovered Sentinels announce
 	for _, m := range s.Sentinel.Masters {
-		checkSentinelACL(ctx, l, &announcedCfg, s.Sentinel, m.View.Name)
+		checkSentinelCommands(ctx, l, &announcedCfg, s.Sentinel, m.View.Name)
 	}
 	for _, n := range s.Nodes {
 		poller.checkNodeACL(ctx, l, n)
 	}
-	return sortBySeverity(append(l.troubles, s.Troubles()...))
+	// The remedies for a Sentinel do not apply to an endpoint.
+	others := slices.DeleteFunc(s.Troubles(), func(t Trouble) bool { return l.has("sentinel-is-holdfast", t.About) })
+	return sortBySeverity(append(l.troubles, others...))
 }
 
 // idleProxyStats returns the statistics of a proxy that has bound all its listeners and has no
 // clients.
 func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 	for _, listener := range cfg.Listeners {
-		l := proxy.ListenerStats{Address: listener.Address, Master: listener.Master, Bound: true, Acknowledge: listener.Acknowledge, AcknowledgeWithout: listener.AcknowledgeWithout}
+		l := proxy.ListenerStats{Address: listener.Address, Master: listener.Master, Mode: string(listener.Mode), Role: listener.Role, Announce: listener.Announce,
+			Bound: true, Acknowledge: listener.Acknowledge, AcknowledgeWithout: listener.AcknowledgeWithout}
+		if listener.Role == config.RoleSentinel {
+			l.Mode = string(listener.Role)
+		}
 		if listener.TLS.On() {
 			if keys, err := listener.TLS.Keys(); err == nil { // the files were readable a moment ago
 				l.TLS = &proxy.TLS{Expires: keys.Current().Expires()}
@@ -134,7 +142,14 @@ func checkHost(l *troubleList, cfg *config.Config) {
 		}
 		ln, err := net.Listen("tcp", address)
 		if err != nil {
-			l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; choose another address, or stop the program that uses it", address, key, node.StripAddrs(err)).
+			hint := ""
+			if errors.Is(err, syscall.EADDRINUSE) {
+				hint = "; if that is a holdfast, doctor cannot recognize or try it, because it does not respond at health.address"
+				if cfg.Health.Address == "" {
+					hint = "; if that is a holdfast, doctor cannot recognize or try it, because health.address is empty"
+				}
+			}
+			l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; choose another address, or stop the program that uses it%s", address, key, node.StripAddrs(err), hint).
 				withCommand("ss -ltnp")
 			return
 		}
@@ -154,8 +169,9 @@ func checkHost(l *troubleList, cfg *config.Config) {
 	}
 }
 
-// checkSentinelACL checks that holdfast's Sentinel user is allowed to run a switchover.
-func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, stats sentinel.Stats, master string) {
+// checkSentinelCommands checks that each Sentinel is a real one, and allows holdfast's user to run
+// a switchover.
+func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Config, stats sentinel.Stats, master string) {
 	sentinels := node.Servers{TLS: cfg.Sentinel.TLS, Key: "sentinel.tls", Dial: new(net.Dialer).DialContext}
 	for _, s := range stats.Sentinels {
 		if !s.Connected {
@@ -165,6 +181,9 @@ func checkSentinelACL(ctx context.Context, l *troubleList, cfg *config.Config, s
 			_, err := c.Do("SENTINEL", "CKQUORUM", master)
 			return err
 		})
+		if node.Refused(err) && strings.Contains(err.Error(), "holdfast's Sentinel endpoint") && !l.has("sentinel-is-holdfast", s.Address) {
+			l.add("sentinel-is-holdfast", "", s.Address, "%s is the Sentinel endpoint of a holdfast, which names only its own listeners and reports no failovers; list only real Sentinels in sentinel.addresses", s.Address)
+		}
 		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
 			l.add("rights-missing", master, s.Address, "Sentinel %s: user %s lacks an ACL permission that \"holdfast switchover\" needs (%v)", s.Address, cfg.Sentinel.Username, err).
 				withCommand("%s ACL SETUSER %s '+sentinel|ckquorum' '+sentinel|failover'", redisCLI(s.Address), cfg.Sentinel.Username)

@@ -71,7 +71,9 @@ func NewNodePoller(masters func() []sentinel.MasterStats, cfg *config.Config) *N
 	}
 	p.authPassthrough = make(map[string]bool)
 	for _, listener := range cfg.Listeners {
-		p.authPassthrough[listener.Master] = p.authPassthrough[listener.Master] || !authenticatesClients(listener) && !listener.Trust
+		if listener.Role != config.RoleSentinel && !authenticatesClients(listener) && !listener.Trust {
+			p.authPassthrough[listener.Master] = true
+		}
 	}
 	p.last.Store(new([]Node))
 	return p

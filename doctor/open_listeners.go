@@ -17,7 +17,7 @@ import (
 var localSettings = []string{"enable-debug-command", "enable-module-command", "enable-protected-configs"}
 
 // checkOpenListeners reports listeners that are reachable from the network and need no
-// authentication.
+// authentication. A Sentinel endpoint is exempt, because it reveals only addresses.
 func (s Snapshot) checkOpenListeners(l *troubleList) {
 	for i, listener := range s.Listeners[:min(len(s.Listeners), len(s.Proxy.Listeners))] {
 		bound := s.Proxy.Listeners[i]
@@ -25,7 +25,7 @@ func (s Snapshot) checkOpenListeners(l *troubleList) {
 			bound.Address = s.resolvedAddrs[i]
 		}
 		addr, err := netip.ParseAddrPort(bound.Address)
-		if !bound.Bound || err != nil || addr.Addr().IsLoopback() || authenticatesClients(listener) {
+		if !bound.Bound || err != nil || addr.Addr().IsLoopback() || listener.Role == config.RoleSentinel || authenticatesClients(listener) || restrictsNetworks(listener) {
 			continue
 		}
 		nodes := s.servingNodes(listener)
@@ -43,8 +43,12 @@ func (s Snapshot) checkOpenListeners(l *troubleList) {
 		if addr.Addr() == netip.IPv6Unspecified() {
 			where = " (all addresses, IPv4 and IPv6)"
 		}
-		l.add("listener-open", listener.Master, listener.Address, "listener %s is reachable from the network%s and requires no login, because %s%s; %s, require client certificates (tls.client_ca_file), or listen on 127.0.0.1",
-			listener.Address, where, reason, bypassedProtections(nodes), remedy)
+		restrict := "admit only some addresses (networks)"
+		if listener.ProxyProtocol.ContainsAll() {
+			restrict += " and list only the load balancers in proxy_protocol"
+		}
+		l.add("listener-open", listener.Master, listener.Address, "listener %s is reachable from the network%s and requires no login, because %s%s; %s, require client certificates (tls.client_ca_file), %s, or listen on 127.0.0.1",
+			listener.Address, where, reason, bypassedProtections(nodes), remedy, restrict)
 	}
 }
 
@@ -52,6 +56,12 @@ func (s Snapshot) checkOpenListeners(l *troubleList) {
 // certificate.
 func authenticatesClients(listener config.Listener) bool {
 	return listener.Password != "" || listener.PasswordFile != "" || listener.TLS.On() && listener.TLS.ClientCAFile != ""
+}
+
+// restrictsNetworks reports whether the listener admits only some addresses. A client that may send
+// a PROXY header can claim any address.
+func restrictsNetworks(listener config.Listener) bool {
+	return len(listener.Networks) > 0 && !listener.Networks.ContainsAll() && !listener.ProxyProtocol.ContainsAll()
 }
 
 // servingNodes returns the nodes that serve, and therefore authenticate, the listener's clients.

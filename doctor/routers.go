@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast/config"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/vip"
@@ -16,7 +17,10 @@ import (
 func (s Snapshot) checkRouters(l *troubleList) {
 	for _, r := range s.Routers {
 		for _, a := range r.Addresses {
-			if !slices.ContainsFunc(s.Proxy.Listeners, func(listener proxy.ListenerStats) bool { return listensOn(listener.Address, a) }) {
+			servesData := func(listener proxy.ListenerStats) bool {
+				return listener.Role != config.RoleSentinel && listensOn(listener.Address, a)
+			}
+			if !slices.ContainsFunc(s.Proxy.Listeners, servesData) {
 				l.add("vip-unserved", "", r.Name, "vip %s: no listener accepts clients on %s; set listeners[].address to that address, or to 0.0.0.0 for all addresses", r.Name, a)
 			}
 		}

@@ -116,6 +116,11 @@ func (l *troubleList) add(id ID, master, about, format string, args ...any) *Tro
 	return &l.troubles[len(l.troubles)-1]
 }
 
+// has reports whether the list has a trouble with this ID and subject.
+func (l *troubleList) has(id ID, about string) bool {
+	return slices.ContainsFunc(l.troubles, func(t Trouble) bool { return t.ID == id && t.About == about })
+}
+
 // countOf returns n followed by noun in the singular or plural: "1 reply", "2 replies".
 func countOf[N int | int64 | uint64](n N, noun string) string {
 	if n == 1 {

@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"net"
 	"net/http"
+	"os"
 
 	"holdfast/config"
 	"holdfast/doctor"
@@ -16,6 +18,9 @@ const aboutDoctor = `Queries the Sentinels and Redis nodes of a configuration fr
 problems that would stop holdfast from serving clients, now or after the next failure.
 It changes nothing and does not need a running holdfast. For some problems it prints a
 command that fixes them or shows their cause.
+
+If a holdfast responds at health.address, doctor also connects to each of its listeners,
+announce addresses and Sentinel endpoints as an application would, and sends only reads.
 
 Exit codes:
   0  no action needed
@@ -34,20 +39,24 @@ func doctorCommand(flags *flag.FlagSet) action {
 		if err != nil {
 			return exitUsage
 		}
-		_, running := findRunningHoldfast(ctx, cfg)
-		troubles := doctor.Examine(ctx, cfg, running)
+		var report doctor.Report
+		if st, running := findRunningHoldfast(ctx, cfg); running {
+			report = doctor.ExamineRunning(ctx, cfg, &st.Instance)
+		} else {
+			report.Troubles = doctor.Examine(ctx, cfg, false)
+		}
 		if *asJSON {
-			body, err := json.MarshalIndent(append([]doctor.Trouble{}, troubles...), "", "  ")
+			body, err := json.MarshalIndent(append([]doctor.Trouble{}, report.Troubles...), "", "  ")
 			if err != nil {
 				fmt.Fprintln(out.err, "holdfast:", err)
 				return exitFailure
 			}
 			_, _ = out.out.Write(legible.JSON(append(body, '\n')))
 		} else {
-			fmt.Fprint(out.out, doctor.Format(troubles))
+			fmt.Fprint(out.out, report)
 		}
 		code := exitOK
-		for _, t := range troubles {
+		for _, t := range report.Troubles {
 			switch t.Severity {
 			case doctor.Critical:
 				return exitFailure
@@ -62,24 +71,35 @@ func doctorCommand(flags *flag.FlagSet) action {
 // runningHoldfastPID returns the PID of the holdfast at the configured health address, or 0 if
 // there is none or its PID is unknown.
 func runningHoldfastPID(ctx context.Context, cfg *config.Config) (pid int) {
-	pid, _ = findRunningHoldfast(ctx, cfg)
-	return pid
+	st, _ := findRunningHoldfast(ctx, cfg)
+	return st.PID
 }
 
-// findRunningHoldfast reports whether the server at the configured health address is a holdfast.
-// pid is 0 for release 18176ed, whose status has no PID.
-func findRunningHoldfast(ctx context.Context, cfg *config.Config) (pid int, ok bool) {
+// runningStatus has only a few fields of the status, because the server may be another version.
+// Release 18176ed reports neither PID nor Host.
+type runningStatus struct {
+	PID  int
+	Host string
+	doctor.Instance
+}
+
+// findRunningHoldfast reports whether the server at the configured health address is a holdfast,
+// and returns its status.
+func findRunningHoldfast(ctx context.Context, cfg *config.Config) (st runningStatus, ok bool) {
 	addr, err := dialAddress(cfg.Health.Address)
 	if err != nil {
-		return 0, false
-	}
-	var st struct { // only these fields, because the server may be another version
-		PID                int
-		Masters, Sentinels []struct{}
+		return runningStatus{}, false
 	}
 	code, body, err := httpGet(ctx, "http://"+addr+"/status")
 	if err != nil || code != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Masters == nil {
-		return 0, false
+		return runningStatus{}, false
 	}
-	return st.PID, st.PID != 0 || st.Sentinels != nil
+	if st.Host != "" {
+		host, _ := os.Hostname()
+		st.Remote = st.Host != host
+	} else {
+		host, _, _ := net.SplitHostPort(addr)
+		st.Remote = host != "localhost" && !net.ParseIP(host).IsLoopback()
+	}
+	return st, st.PID != 0 || st.Sentinels != nil
 }

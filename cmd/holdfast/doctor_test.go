@@ -51,7 +51,7 @@ func TestDoctorPredictsFailedFailover(t *testing.T) {
 	}
 	for deadline := time.Now().Add(testTimeout); ; { // until the Sentinels have read the new priority
 		code, out, output := runCLI(t, "doctor", "-c", env.file)
-		if code == exitOK && out == "no trouble was found\n" {
+		if code == exitOK && strings.HasSuffix(out, ": read a key from mymaster\nno trouble was found\n") {
 			break
 		}
 		if time.Now().After(deadline) {
