@@ -39,18 +39,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: Replica priorities differ or are unknown, so a failover could lose confirmed writes"
-      - alert: HoldfastAnnounceMisdirected
-        expr: holdfast_trouble{id="announce-misdirected"} > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: A listener's `announce` address leads to another server"
-      - alert: HoldfastAnnounceUnreachable
-        expr: holdfast_trouble{id="announce-unreachable"} > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: A listener's `announce` address does not work from this machine"
       - alert: HoldfastAnnouncesHoldfast
         expr: holdfast_trouble{id="announces-holdfast"} > 0
         for: 5m
@@ -81,12 +69,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A TLS certificate expires within 7 days"
-      - alert: HoldfastCertificateMismatch
-        expr: holdfast_trouble{id="certificate-mismatch"} > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: A listener's TLS certificate is not valid for the host in `announce`"
       - alert: HoldfastCertificateUnusable
         expr: holdfast_trouble{id="certificate-unusable"} > 0
         for: 5m
@@ -135,12 +117,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master's data does not descend from the data that holdfast served last"
-      - alert: HoldfastListenerFailed
-        expr: holdfast_trouble{id="listener-failed"} > 0
-        for: 30s
-        labels: {severity: critical}
-        annotations:
-          summary: "{{ $labels.instance }}: An application would get an error from a listener, or through a Sentinel endpoint"
       - alert: HoldfastListenerOpen
         expr: holdfast_trouble{id="listener-open"} > 0
         for: 5m
@@ -309,12 +285,6 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A Sentinel reports a different master than holdfast uses"
-      - alert: HoldfastSentinelIsHoldfast
-        expr: holdfast_trouble{id="sentinel-is-holdfast"} > 0
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "{{ $labels.instance }}: An address in `sentinel.addresses` is the Sentinel endpoint of a holdfast"
       - alert: HoldfastSentinelNoMaster
         expr: holdfast_trouble{id="sentinel-no-master"} > 0
         for: 5m

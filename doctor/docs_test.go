@@ -88,9 +88,12 @@ func alertName(id ID) string {
 	return name
 }
 
-// alertingIDs returns the sorted IDs of all warning and critical troubles.
+// doctorOnlyIDs are the troubles that a running holdfast never reports, so no alert could fire.
+var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certificate-mismatch", "listener-failed", "sentinel-is-holdfast"}
+
+// alertingIDs returns the sorted IDs of the warning and critical troubles of a running holdfast.
 func alertingIDs() []ID {
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(severities)), func(id ID) bool { return severities[id] == Info })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(severities)), func(id ID) bool { return severities[id] == Info || slices.Contains(doctorOnlyIDs, id) })
 }
 
 // Every warning or critical trouble has an alert, and promtool confirms that it fires.

@@ -54,6 +54,7 @@ func (c *call) wrongArity(name string) {
 	c.errorf("ERR wrong number of arguments for '%s' command", name)
 }
 
+// unknownSubcommand replies with an error, by whose text doctor recognizes an endpoint.
 func (c *call) unknownSubcommand() {
 	c.errorf("ERR unknown subcommand '%s'; holdfast's Sentinel endpoint only names the addresses for data commands", printable(c.args[0]))
 }
