@@ -98,7 +98,7 @@ deps:
 		zsh:zsh fish:fish mandoc:mandoc chromium:chromium node:nodejs npm:npm cc:gcc \
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
 		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
-		sidekiq:ruby-sidekiq
+		sidekiq:ruby-sidekiq strace:strace
 	if ! internal/redistest/fetch.sh; then
 		echo "some newer servers could not be downloaded; tests will use only the available ones"
 		[ "$${CI:-}" != true ]

@@ -63,10 +63,7 @@ func TestLibrariesShareConnections(t *testing.T) {
 		t.Skip("builds programs with many libraries")
 	}
 	c := redistest.New(t, redistest.Options{Sentinels: 1})
-	documented, err := os.ReadFile("../../docs/compatibility.md")
-	if err != nil {
-		t.Fatal(err)
-	}
+	documented := compatibilitySection(t, "Client libraries")
 	for _, lib := range libraries {
 		t.Run(lib.name, func(t *testing.T) {
 			suite.FullOnly(t, "needs "+lib.name)
@@ -79,7 +76,7 @@ func TestLibrariesShareConnections(t *testing.T) {
 			endpoint := startHoldfast(t, c)
 			version := startClient(t, endpoint.Addr, command).readLine()
 			awaitAllShared(t, endpoint)
-			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(string(documented), row) && (!lib.systemInstalled || os.Getenv("CI") == "true") {
+			if row := fmt.Sprintf("| %s | %s |", lib.name, version); !strings.Contains(documented, row) && (!lib.systemInstalled || os.Getenv("CI") == "true") {
 				t.Errorf("docs/compatibility.md has no row %q", row)
 			}
 		})
@@ -91,7 +88,7 @@ func TestLibrariesShareConnections(t *testing.T) {
 				sendCommands(t, endpoint.Addr, commandList+", SET k v, GET k")
 			}
 			awaitAllShared(t, endpoint)
-			if !strings.Contains(string(documented), "| "+name+" | ") {
+			if !strings.Contains(documented, "| "+name+" | ") {
 				t.Errorf("docs/compatibility.md has no row for %s", name)
 			}
 		})
@@ -135,6 +132,18 @@ func TestGoRedisWaitsOutFailover(t *testing.T) {
 			t.Log("slowest command:", slowest)
 		})
 	}
+}
+
+// compatibilitySection returns the text under a heading of docs/compatibility.md.
+func compatibilitySection(t *testing.T, heading string) string {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/compatibility.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(page), "\n## "+heading+"\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
 }
 
 // testTimeout limits every wait in these tests.

@@ -15,7 +15,10 @@ import (
 )
 
 func main() {
-	run := map[string]func(ctx context.Context, addr string) error{"go-redis": runGoRedis, "rueidis": runRueidis, "go-redis-writer": runWriter}[os.Args[1]]
+	run := map[string]func(ctx context.Context, addr string) error{
+		"go-redis": runGoRedis, "rueidis": runRueidis, "go-redis-writer": runWriter,
+		"go-redis-sentinel": runGoRedisSentinel, "rueidis-sentinel": runRueidisSentinel,
+	}[os.Args[1]]
 	if err := run(context.Background(), os.Args[2]+":"+os.Args[3]); err != nil {
 		fmt.Println(err)
 		os.Exit(1)
@@ -57,14 +60,19 @@ func runRueidis(ctx context.Context, addr string) error {
 
 // printVersionAndWait prints the module's version and waits until standard input is closed.
 func printVersionAndWait(module string) error {
+	fmt.Println(moduleVersion(module))
+	_, err := io.Copy(io.Discard, os.Stdin)
+	return err
+}
+
+func moduleVersion(module string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, m := range info.Deps {
 		if m.Path == module {
-			fmt.Println(m.Version[1:])
+			return m.Version[1:]
 		}
 	}
-	_, err := io.Copy(io.Discard, os.Stdin)
-	return err
+	return "unknown"
 }
 
 // runWriter sends writes one at a time, with a read timeout much shorter than a failover.
