@@ -81,6 +81,7 @@ type checkedConn struct {
 	largeBytes     int64 // this connection's part of sharedState.largeBytes
 
 	bytesIn, bytesOut atomic.Uint64
+	deadlineMu        sync.Mutex // keeps an outdated deadline from replacing a shorter one
 }
 
 func newCheckedConn(nc net.Conn, shared *sharedState) *checkedConn {
@@ -190,10 +191,14 @@ func (c *checkedConn) applyDrainDeadlines() {
 	if start == nil {
 		return
 	}
-	now := time.Now()
-	left := drainTimeout - min(now.Sub(*start), now.Sub(c.client.since))
-	_ = c.SetReadDeadline(now.Add(min(left, quietPeriod)))
-	_ = c.SetWriteDeadline(now.Add(left + quietPeriod))
+	c.deadlineMu.Lock()
+	defer c.deadlineMu.Unlock()
+	now, wait := time.Now(), time.Duration(0)
+	if !c.shared.stopping.Load() {
+		wait = max(0, min(quietPeriod, drainTimeout-now.Sub(*start)), setupTime-now.Sub(c.client.since))
+	}
+	_ = c.SetReadDeadline(now.Add(wait))
+	_ = c.SetWriteDeadline(now.Add(wait + quietPeriod))
 }
 
 // fail sends an error reply, and returns an error that makes redcon close the connection.

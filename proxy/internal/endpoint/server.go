@@ -52,6 +52,7 @@ type sharedState struct {
 
 	largeBytes atomic.Int64              // see checkedConn.reserve
 	drainStart atomic.Pointer[time.Time] // nil until Drain
+	stopping   atomic.Bool               // the drain waits for no further command
 }
 
 // New returns a Server. It serves no client until Run is called.
@@ -59,10 +60,11 @@ func New(cfg Config) *Server {
 	return &Server{cfg: cfg, listener: newCheckedListener(), shared: sharedState{onProxyHeader: cfg.OnProxyHeader}, conns: map[*checkedConn]struct{}{}}
 }
 
-// Run serves clients until ctx is done. It then drains, and returns when all clients are closed.
-// Add must not be called after ctx is done.
+// Run serves clients until ctx is done. It then closes each after its current command, and
+// returns. Add must not be called after ctx is done.
 func (s *Server) Run(ctx context.Context) {
 	context.AfterFunc(ctx, func() {
+		s.shared.stopping.Store(true)
 		s.Drain()
 		s.open.Wait()
 		s.listener.Close()
@@ -94,18 +96,17 @@ func (s *Server) onClosed(rc redcon.Conn, _ error) {
 }
 
 // A draining server closes a client once it has been silent for quietPeriod, and at the latest
-// after drainTimeout. Libraries send several commands on a new connection, and some fail if it is
-// closed between them.
+// after drainTimeout. A new client gets setupTime regardless: libraries send several commands on a
+// new connection, pause between them under load, and may fail if it is closed there.
 const (
 	quietPeriod  = 250 * time.Millisecond
 	drainTimeout = time.Second
+	setupTime    = 3 * time.Second
 )
 
 // Drain starts closing current and future clients, each between two commands. It does not wait.
 func (s *Server) Drain() {
-	if !s.shared.drainStart.CompareAndSwap(nil, new(time.Now())) {
-		return
-	}
+	s.shared.drainStart.CompareAndSwap(nil, new(time.Now()))
 	for _, c := range s.snapshot() {
 		c.applyDrainDeadlines()
 	}

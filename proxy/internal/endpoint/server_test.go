@@ -123,76 +123,81 @@ func (c *testClient) awaitRelease() {
 	}
 }
 
-func TestDrainClosesBetweenCommands(t *testing.T) {
-	t.Parallel()
-	s := startServer(t, "")
-	idle, busy := s.dial(), s.dial()
-	idle.expect("PING\r\n", "+PONG\r\n")
-	s.Drain()
-	late := s.dial()
-	for deadline := time.Now().Add(testTimeout); ; {
-		_ = busy.Send("SENTINEL", "MASTERS")
-		if _, err := busy.Frame(); err != nil {
-			if len(busy.Buffered()) > 0 {
-				t.Errorf("closed within the reply %q", busy.Buffered())
-			}
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatal("a busy client is never closed")
-		}
-		time.Sleep(time.Millisecond)
-	}
-	idle.expectClosed()
-	late.expectClosed()
-}
-
-// A client that has just connected finishes its first commands, however late in the drain it
-// arrives.
-func TestDrainServesNewClients(t *testing.T) {
+// withFakeClock runs test against a server whose clients use unbuffered in-memory connections.
+func withFakeClock(t *testing.T, test func(t *testing.T, s *Server, dial func() *testClient, stop func())) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{Master: "mymaster"})
 		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		go s.Run(ctx)
-		s.Drain()
-		for range 3 {
+		var running sync.WaitGroup
+		running.Go(func() { s.Run(ctx) })
+		stop := func() { cancel(); running.Wait() }
+		defer stop()
+		test(t, s, func() *testClient {
 			clientEnd, serverEnd := net.Pipe()
 			s.Add(serverEnd, 1, netip.AddrPort{}, func() {})
-			c := &testClient{Conn: respclient.New(clientEnd, testTimeout), t: t}
-			for range 3 {
-				time.Sleep(quietPeriod - time.Millisecond)
-				c.expect("PING\r\n", "+PONG\r\n")
-			}
-			c.expectClosed()
-			time.Sleep(drainTimeout)
+			return &testClient{Conn: respclient.New(clientEnd, testTimeout), t: t}
+		}, stop)
+	})
+}
+
+// expectClientsAfter advances the fake clock and checks the number of clients.
+func expectClientsAfter(t *testing.T, s *Server, d time.Duration, want int) {
+	t.Helper()
+	time.Sleep(d)
+	if synctest.Wait(); s.Stats().Clients != want {
+		t.Fatalf("%d clients, want %d", s.Stats().Clients, want)
+	}
+}
+
+func TestDrainClosesBetweenCommands(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, s *Server, dial func() *testClient, _ func()) {
+		idle, busy := dial(), dial()
+		time.Sleep(time.Minute)
+		s.Drain()
+		for _, clients := range []int{2, 1, 1, 1} {
+			expectClientsAfter(t, s, 200*time.Millisecond, clients)
+			busy.expect("PING\r\n", "+PONG\r\n")
+		}
+		expectClientsAfter(t, s, 200*time.Millisecond, 0)
+		idle.expectClosed()
+		busy.expectClosed()
+	})
+}
+
+// A client that has just connected can finish its first commands, however late in the drain it
+// arrives.
+func TestDrainWaitsForNewClients(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, s *Server, dial func() *testClient, _ func()) {
+		for range 2 {
+			c := dial()
+			s.Drain()
+			time.Sleep(2900 * time.Millisecond)
+			c.expect("PING\r\n", "+PONG\r\n")
+			expectClientsAfter(t, s, 100*time.Millisecond, 0)
 		}
 	})
 }
 
+func TestStoppingWaitsOnlyForReplies(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, _ *Server, dial func() *testClient, stop func()) {
+		idle, notReading := dial(), dial()
+		notReading.expect("PING\r\n")
+		start := time.Now()
+		if stop(); time.Since(start) != quietPeriod {
+			t.Errorf("stopped after %v", time.Since(start))
+		}
+		idle.expectClosed()
+	})
+}
+
 func TestOnlyClientsThatDoNotReadTimeOut(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		s := New(Config{Master: "mymaster"})
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		go s.Run(ctx)
-		var clients [2]*testClient
-		for i := range clients {
-			clientEnd, serverEnd := net.Pipe() // unbuffered, so an unread reply blocks the server
-			s.Add(serverEnd, uint64(i), netip.AddrPort{}, func() {})
-			clients[i] = &testClient{Conn: respclient.New(clientEnd, testTimeout), t: t}
-		}
-		clients[0].expect("PING\r\n")
-		time.Sleep(writeTimeout + time.Second)
-		if left := s.Clients(); len(left) != 1 || left[0].ID != 1 {
-			t.Fatalf("clients: %+v", left)
-		}
+	withFakeClock(t, func(t *testing.T, s *Server, dial func() *testClient, _ func()) {
+		idle, notReading := dial(), dial()
+		notReading.expect("PING\r\n")
+		expectClientsAfter(t, s, writeTimeout, 1)
 		time.Sleep(24 * time.Hour)
-		clients[1].expect("PING\r\n", "+PONG\r\n")
-		cancel()
-		clients[1].expectClosed()
+		idle.expect("PING\r\n", "+PONG\r\n")
 	})
 }
 
