@@ -85,12 +85,13 @@ func (lis *listener) checkPeer(fd int) (expectHeader, ok bool) {
 // closed.
 func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender netip.AddrPort) (client netip.AddrPort, ok bool) {
 	_ = nc.SetReadDeadline(time.Now().Add(proxyHeaderTimeout))
-	stop := context.AfterFunc(ctx, func() { nc.Close() })
+	defer nc.SetReadDeadline(time.Time{})
+	defer context.AfterFunc(ctx, func() { nc.Close() })()
+	// A TCP health check closes without sending a command, and is not worth a report.
+	hasLeft := func(err error) bool { return ctx.Err() != nil || err == io.EOF || errors.Is(err, syscall.ECONNRESET) }
 	client, err := proxyheader.Read(nc)
-	stop()
-	_ = nc.SetReadDeadline(time.Time{})
 	switch {
-	case ctx.Err() != nil, err == io.EOF, errors.Is(err, syscall.ECONNRESET): // a TCP health check only connects and closes
+	case hasLeft(err):
 		return client, false
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		err = fmt.Errorf("no complete PROXY header arrived within %v", proxyHeaderTimeout)
@@ -102,19 +103,24 @@ func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender ne
 	if !client.IsValid() {
 		client = sender
 	}
+	if client == sender && !lis.cfg.Admits(client.Addr()) {
+		if _, err := nc.Read(make([]byte, 1)); hasLeft(err) {
+			return client, false
+		}
+	}
 	return client, lis.checkNetworks(client)
 }
 
+// beginsWithProxyHeader reports whether chunk, which has just been read, is the client's first input
+// and begins with a PROXY header.
+func (s *session) beginsWithProxyHeader(chunk []byte) bool {
+	return s.stats.bytesIn == uint64(len(chunk)+s.in.backlog.size) && proxyheader.Begins(chunk)
+}
+
 // rejectProxyHeader closes a client that has sent a PROXY header where a command was expected.
-func (l *requestHandler) rejectProxyHeader(s *session) bool {
-	if s.stallIfPending() {
-		return false
-	}
+func (l *requestHandler) rejectProxyHeader(s *session) {
 	s.listener.recordBadHeader(s.endpoints().Peer, reasonUnexpectedHeader)
-	s.countAccepted(1)
-	s.backend.countRefused(s, refusedProtocol)
 	if l.replies.sendLocalReply(s, proxyheader.TextUnexpected) {
 		l.closeAfterFlush(s, closeDenied)
 	}
-	return false
 }

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"crypto/tls"
+	"fmt"
 	"net"
 	"slices"
 	"testing"
@@ -17,6 +18,7 @@ const (
 	strangerIP = "127.0.0.4"
 
 	headerOfAllowed  = "PROXY TCP4 192.0.2.7 10.0.0.1 40000 6379\r\n"
+	localHeaderV2    = "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"
 	headerOfStranger = "PROXY TCP4 198.51.100.7 10.0.0.1 40000 6379\r\n"
 )
 
@@ -100,7 +102,6 @@ func TestAccessRules(t *testing.T) {
 			direct.doExpect(pong, "PING")
 			proxied.doExpect(pong, "PING")
 
-			env.dialFrom(balancerIP, "").close() // a TCP health check
 			env.dialFrom(strangerIP, "").expectRefused()
 			env.dialFrom(balancerIP, headerOfStranger).expectRefused()
 			env.dialFrom(balancerIP, "PROXY UNKNOWN\r\n").expectRefused() // counts as the load balancer itself
@@ -124,19 +125,58 @@ func TestCommandsInTheSegmentOfTheHeaderAreServed(t *testing.T) {
 	env.dialFrom(balancerIP, headerOfAllowed+"SET k v\r\nGET k\r\n").expect("+OK\r\n", bulk("v"))
 }
 
-// Replying to the header as to a command would shift every later reply by one.
+// As a command, a version 1 header would shift every later reply by one, and a version 2 header
+// would never end.
 func TestUnexpectedProxyHeaderClosesTheClient(t *testing.T) {
-	env := newTestEnv(t, startRedis(t).Addr, withAccessRules(t), withoutListenerTLS)
-	for ip, input := range map[string]string{allowedIP: headerOfAllowed, balancerIP: headerOfAllowed + headerOfAllowed} {
-		c := env.dialFrom(ip, input+"SET k v\r\n")
-		c.expect(proxyheader.TextUnexpected)
-		c.expectClosed()
+	node := startRedis(t)
+	for _, mode := range []config.Mode{config.Shared, config.Dedicated, config.Tunnel} {
+		t.Run(string(mode), func(t *testing.T) {
+			env := newTestEnv(t, node.Addr, withAccessRules(t), withoutListenerTLS, func(cfg *config.Config) { cfg.Listeners[0].Mode = mode })
+			for _, header := range []string{headerOfAllowed, localHeaderV2} {
+				for ip, input := range map[string]string{allowedIP: header, balancerIP: headerOfAllowed + header} {
+					c := env.dialFrom(ip, input+"SET k v\r\n")
+					c.expect(proxyheader.TextUnexpected)
+					c.expectClosed()
+				}
+			}
+			env.awaitAccessFailures(0, 4)
+			if mode == config.Tunnel && tlsEverywhere {
+				return // the node expects a TLS handshake
+			}
+			c := env.dialFrom(allowedIP, "")
+			c.doExpect(":0\r\n", "EXISTS", "k")
+			c.send(headerOfAllowed) // not the first input
+			c.expectPrefix("-ERR unknown command")
+		})
 	}
-	env.awaitAccessFailures(0, 2)
-	c := env.dialFrom(allowedIP, "")
-	c.doExpect(":0\r\n", "EXISTS", "k")
-	c.send(headerOfAllowed) // not the first command
-	c.expectPrefix("-ERR unknown command")
+}
+
+// Health checks connect, perhaps send a header about themselves, and close or reset.
+func TestHealthChecksAreNotReported(t *testing.T) {
+	for name, override := range map[string]func(*config.Config){"data": func(*config.Config) {}, "sentinel": withEndpointFirst} {
+		t.Run(name, func(t *testing.T) {
+			env := newTestEnv(t, startRedis(t).Addr, override, withAccessRules(t), withoutListenerTLS)
+			const rounds = 20
+			for range rounds {
+				for _, end := range []func(*client){(*client).close, (*client).reset} {
+					end(env.dialFrom(allowedIP, ""))
+					end(env.dialFrom(balancerIP, ""))
+					end(env.dialFrom(balancerIP, localHeaderV2))
+					c := env.dialFrom(balancerIP, "")
+					c.send(fmt.Sprintf("PROXY TCP4 %s 127.0.0.1 %d 6379\r\n", balancerIP, c.nc.LocalAddr().(*net.TCPAddr).Port))
+					end(c)
+				}
+			}
+			eventually(t, "all connections to be accepted and closed", func() bool {
+				st := env.proxy.Stats()
+				return st.Connections == 8*rounds && st.Clients == 0
+			})
+			env.dialFrom(allowedIP, "").doExpect(pong, "PING")
+			if st := env.proxy.Stats().Listeners[0]; st.Denied != 0 || st.BadProxyHeaders != 0 {
+				t.Errorf("denied: %d, bad headers: %d", st.Denied, st.BadProxyHeaders)
+			}
+		})
+	}
 }
 
 func TestStalledProxyHeaderTimesOut(t *testing.T) {

@@ -13,6 +13,10 @@ import (
 // own goroutine, and takes ownership of fd.
 func (lis *listener) setUp(ctx context.Context, fd int, expectHeader bool) {
 	peer := peerAddress(fd)
+	if expectHeader && !peer.IsValid() { // reset since checkPeer
+		lis.reject(fd)
+		return
+	}
 	f := os.NewFile(uintptr(fd), "client")
 	nc, err := net.FileConn(f)
 	f.Close()
@@ -70,6 +74,12 @@ func (lis *listener) logSetupError(peer netip.AddrPort, err error) {
 	a := &lis.access
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.logLimit.Event(time.Now(), "setup", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer.String()).Str("reason", err.Error()).
+	a.logLimit.Event(time.Now(), "setup", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", formatPeer(peer)).Str("reason", err.Error()).
 		Msg("closed a new client for lack of a file descriptor")
+}
+
+// formatPeer returns "" for a client that has reset its connection, and so has no address.
+func formatPeer(peer netip.AddrPort) string {
+	text, _ := peer.MarshalText()
+	return string(text)
 }

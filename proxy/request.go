@@ -5,7 +5,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
-	"holdfast/proxy/internal/proxyheader"
 	"holdfast/resp"
 )
 
@@ -241,8 +240,6 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 		return l.handleQuit(s)
 	case k == command.HTTP:
 		return l.rejectHTTP(s)
-	case s.stats.commands == 0 && proxyheader.IsV1(frame):
-		return l.rejectProxyHeader(s)
 	case !s.auth.authenticated:
 		return l.local.handleUnauthenticated(s, k, frame)
 	case s.in.abort.active():

@@ -174,6 +174,9 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 			return
 		}
 		switch chunk = chunk[:n]; {
+		case s.beginsWithProxyHeader(chunk):
+			l.rejectProxyHeader(s)
+			return
 		case s.listener.tunnel:
 			l.upstreams.forwardTunnel(s, chunk)
 		case !l.extendPartial(s, chunk):

@@ -134,7 +134,7 @@ func (a *tlsAcceptor) recordFailure(lis *listener, peer netip.AddrPort, err erro
 	defer a.mu.Unlock()
 	a.failures.Failed++
 	a.failures.Last = err.Error()
-	a.logLimit.Event(time.Now(), "handshake", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", peer.String()).Str("reason", a.failures.Last).Str("why", a.failures.Last).Uint64("failed_so_far", a.failures.Failed).
+	a.logLimit.Event(time.Now(), "handshake", "", lis.proxy.log.Warn()).Str("address", lis.cfg.Address).Str("client", formatPeer(peer)).Str("reason", a.failures.Last).Str("why", a.failures.Last).Uint64("failed_so_far", a.failures.Failed).
 		Msg("TLS handshake with a client failed")
 }
 

@@ -482,16 +482,19 @@ func (srv server) adoptionFinished() bool {
 
 // reportSummary logs the handover statistics and sends them to the successor.
 func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
+	// Clients of a Sentinel endpoint are about to be closed, and those that are still being set up
+	// are handed over afterwards.
+	stayed := 0
 	for _, l := range remaining.Listeners {
-		if l.Role == config.RoleSentinel { // its clients are about to be closed
-			remaining.Clients = max(0, remaining.Clients-l.Clients)
+		if l.Role != config.RoleSentinel {
+			stayed += l.Clients
 		}
 	}
 	r.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
-		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", remaining.Clients).
+		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", stayed).
 		Dur("linger_ms", time.Duration(r.cfg.Handover.Linger)).Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(replyTimeout)
-	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: remaining.Clients}) // transferClients reports a broken connection
+	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: stayed}) // transferClients reports a broken connection
 }
 
 // missingVIPs returns the virtual addresses that are no longer on this machine. Clients that stayed

@@ -81,7 +81,8 @@ type checkedConn struct {
 	largeBytes     int64 // this connection's part of sharedState.largeBytes
 
 	bytesIn, bytesOut atomic.Uint64
-	deadlineMu        sync.Mutex // keeps an outdated deadline from replacing a shorter one
+	midRequest        atomic.Bool // part of a request has been read
+	deadlineMu        sync.Mutex  // keeps an outdated deadline from replacing a shorter one
 }
 
 func newCheckedConn(nc net.Conn, shared *sharedState) *checkedConn {
@@ -101,9 +102,6 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 		switch {
 		case len(args) > maxArgs:
 			return 0, c.fail(textInlineTooLarge)
-		case c.client.commands == 0 && proxyheader.IsV1(frame):
-			c.shared.onProxyHeader(c.client.peer)
-			return 0, c.fail(proxyheader.TextUnexpected)
 		case len(args) > 0: // Redis ignores empty requests
 			words := make([]string, len(args))
 			for i, arg := range args {
@@ -123,7 +121,7 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 func (c *checkedConn) readFrame() (frame []byte, err error) {
 	for {
 		if len(c.unread) == 0 {
-			if err := c.fill(); err != nil {
+			if err := c.fill(len(frame) > 0); err != nil {
 				return nil, err
 			}
 		}
@@ -144,15 +142,19 @@ func (c *checkedConn) readFrame() (frame []byte, err error) {
 }
 
 // fill reads more input into c.unread.
-func (c *checkedConn) fill() error {
+func (c *checkedConn) fill(midRequest bool) error {
+	c.midRequest.Store(midRequest)
 	c.applyDrainDeadlines()
 	n, err := c.Conn.Read(c.readBuf[:])
 	if n == 0 {
 		return err
 	}
 	c.unread = c.readBuf[:n]
-	c.bytesIn.Add(uint64(n))
 	c.shared.bytesIn.Add(uint64(n))
+	if isFirst := c.bytesIn.Add(uint64(n)) == uint64(n); isFirst && proxyheader.Begins(c.unread) {
+		c.shared.onProxyHeader(c.client.peer)
+		return c.fail(proxyheader.TextUnexpected)
+	}
 	return nil
 }
 
@@ -195,7 +197,10 @@ func (c *checkedConn) applyDrainDeadlines() {
 	defer c.deadlineMu.Unlock()
 	now, wait := time.Now(), time.Duration(0)
 	if !c.shared.stopping.Load() {
-		wait = max(0, min(quietPeriod, drainTimeout-now.Sub(*start)), setupTime-now.Sub(c.client.since))
+		if wait = drainTimeout - now.Sub(*start); !c.midRequest.Load() {
+			wait = min(wait, quietPeriod)
+		}
+		wait = max(0, wait, setupTime-now.Sub(c.client.since))
 	}
 	_ = c.SetReadDeadline(now.Add(wait))
 	_ = c.SetWriteDeadline(now.Add(wait + quietPeriod))
@@ -228,6 +233,9 @@ func (c *checkedConn) abort() {
 	}
 	socket.Close()
 }
+
+// RemoteAddr is never nil, as that of a socket is after a reset. redcon would panic on nil.
+func (c *checkedConn) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(c.client.peer) }
 
 // localIP returns the address that the client is connected to.
 func (c *checkedConn) localIP() netip.Addr {

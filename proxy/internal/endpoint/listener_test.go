@@ -57,10 +57,12 @@ func TestEmptyRequestsAreSkipped(t *testing.T) {
 func TestProxyHeaderIsNotACommand(t *testing.T) {
 	t.Parallel()
 	s := startServer(t, "")
-	c := s.dial()
-	c.expect("PROXY TCP4 192.0.2.7 10.0.0.1 40000 6379\r\nPING\r\n", proxyheader.TextUnexpected)
-	if c.expectClosed(); s.proxyHeaders.Load() != 1 {
-		t.Error("the header was not reported")
+	for i, header := range []string{"PROXY TCP4 192.0.2.7 10.0.0.1 40000 6379\r\n", "\r\n\r\n\x00\r\nQUIT\n\x20\x00\x00\x00"} {
+		c := s.dial()
+		c.expect(header+"PING\r\n", proxyheader.TextUnexpected)
+		if c.expectClosed(); s.proxyHeaders.Load() != int64(i+1) {
+			t.Errorf("%q was not reported", header)
+		}
 	}
 }
 
@@ -97,7 +99,8 @@ func TestLargeRequestsShareALimit(t *testing.T) {
 	s.dial().expect(request, "+OK\r\n")
 }
 
-// scriptedConn is a connection whose input is known in advance.
+// scriptedConn is a connection whose input is known in advance. It has no addresses, like a socket
+// that was reset before it was accepted.
 type scriptedConn struct {
 	net.Conn
 	in  io.Reader
@@ -107,8 +110,8 @@ type scriptedConn struct {
 func (c *scriptedConn) Read(p []byte) (int, error)       { return c.in.Read(p) }
 func (c *scriptedConn) Write(p []byte) (int, error)      { return c.out.Write(p) }
 func (c *scriptedConn) Close() error                     { return nil }
-func (c *scriptedConn) LocalAddr() net.Addr              { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)} }
-func (c *scriptedConn) RemoteAddr() net.Addr             { return c.LocalAddr() }
+func (c *scriptedConn) LocalAddr() net.Addr              { return nil }
+func (c *scriptedConn) RemoteAddr() net.Addr             { return nil }
 func (c *scriptedConn) SetReadDeadline(time.Time) error  { return nil }
 func (c *scriptedConn) SetWriteDeadline(time.Time) error { return nil }
 
@@ -134,7 +137,7 @@ func FuzzListener(f *testing.F) {
 			}
 			outputs[i] = nc.out.Bytes()
 		}
-		if !bytes.Equal(outputs[0], outputs[1]) {
+		if !bytes.Equal(outputs[0], outputs[1]) && !proxyheader.Begins(input) { // a header is recognized only in one piece
 			t.Errorf("in one piece: %q\nbyte by byte: %q", outputs[0], outputs[1])
 		}
 		var scanner resp.Reply

@@ -28,7 +28,7 @@ type Config struct {
 	Topology func(local netip.Addr) (Topology, error)
 	// CheckPassword is nil if clients need no password.
 	CheckPassword func(user, pass []byte) bool
-	// OnProxyHeader reports a client that is closed because its first request is a PROXY header.
+	// OnProxyHeader reports a client that is closed because its input begins with a PROXY header.
 	OnProxyHeader func(peer netip.AddrPort)
 }
 
@@ -95,9 +95,10 @@ func (s *Server) onClosed(rc redcon.Conn, _ error) {
 	s.open.Done()
 }
 
-// A draining server closes a client once it has been silent for quietPeriod, and at the latest
-// after drainTimeout. A new client gets setupTime regardless: libraries send several commands on a
-// new connection, pause between them under load, and may fail if it is closed there.
+// A draining server closes a client once it has been silent for quietPeriod between two commands,
+// and at the latest after drainTimeout. A new client gets setupTime regardless: libraries send
+// several commands on a new connection, pause between them under load, and may fail if it is closed
+// there.
 const (
 	quietPeriod  = 250 * time.Millisecond
 	drainTimeout = time.Second

@@ -165,6 +165,19 @@ func TestDrainClosesBetweenCommands(t *testing.T) {
 	})
 }
 
+func TestDrainWaitsForAPartialCommand(t *testing.T) {
+	withFakeClock(t, func(t *testing.T, s *Server, dial func() *testClient, _ func()) {
+		slow, stuck := dial(), dial()
+		slow.expect("PI")
+		stuck.expect("PI")
+		time.Sleep(time.Minute)
+		s.Drain()
+		expectClientsAfter(t, s, 900*time.Millisecond, 2)
+		slow.expect("NG\r\n", "+PONG\r\n")
+		expectClientsAfter(t, s, 100*time.Millisecond, 0)
+	})
+}
+
 // A client that has just connected can finish its first commands, however late in the drain it
 // arrives.
 func TestDrainWaitsForNewClients(t *testing.T) {

@@ -93,11 +93,13 @@ func missingBytes(raw []byte) (int, error) {
 	return size - len(raw), nil
 }
 
-// IsV1 reports whether an inline request is in fact a version 1 header. Replying to it would shift
-// all later replies by one. Version 2 needs no such check, because its signature contains QUIT.
-func IsV1(line []byte) bool {
-	rest, ok := bytes.CutPrefix(line, []byte(v1Signature))
-	return ok && (bytes.HasPrefix(rest, []byte("TCP4 ")) || bytes.HasPrefix(rest, []byte("TCP6 ")) || bytes.HasPrefix(rest, []byte("UNKNOWN")))
+// Begins reports whether a client's first input begins with a header. It must not be handled as a
+// command: the reply to version 1 would shift all later replies by one, and the NUL byte in version 2
+// makes an inline request that never ends.
+func Begins(input []byte) bool {
+	rest, isV1 := bytes.CutPrefix(input, []byte(v1Signature))
+	return bytes.HasPrefix(input, proxyproto.SIGV2) ||
+		isV1 && (bytes.HasPrefix(rest, []byte("TCP4 ")) || bytes.HasPrefix(rest, []byte("TCP6 ")) || bytes.HasPrefix(rest, []byte("UNKNOWN")))
 }
 
 // TextUnexpected is the reply to a header from a sender that is not a configured load balancer.
