@@ -126,13 +126,12 @@ func (c *checkedConn) readFrame() (frame []byte, err error) {
 			}
 		}
 		n, done, err := c.scanner.Scan(c.unread)
-		if protocolErr, ok := errors.AsType[*resp.ProtocolError](err); ok {
-			return nil, c.fail(protocolErr.Text())
-		}
 		frame, c.unread = append(frame, c.unread[:n]...), c.unread[n:]
-		switch {
+		switch protocolErr, malformed := errors.AsType[*resp.ProtocolError](err); {
 		case len(frame) > maxArgSize && frame[0] != '*':
 			return nil, c.fail(textInlineTooLarge)
+		case malformed:
+			return nil, c.fail(protocolErr.Text())
 		case !c.reserve(len(frame), c.client.subscriptionBytes):
 			return nil, c.fail(textOutOfMemory)
 		case done:

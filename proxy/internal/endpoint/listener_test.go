@@ -26,6 +26,7 @@ var badInput = map[string]string{
 	"*1\r\n$4\r\nPINGxx":                        "invalid CRLF in request",
 	"PING \"a\r\n":                              "unbalanced quotes in request",
 	"PING" + strings.Repeat(" a", 32) + "\r\n":  "too big inline request",
+	"'" + strings.Repeat("a", 4100) + "\n":      "too big inline request",
 	strings.Repeat("a", 4097):                   "too big inline request",
 	respclient.Request("SET", "k", oneMegabyte): "invalid bulk length",
 }
