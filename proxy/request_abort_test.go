@@ -105,7 +105,7 @@ func TestClientIsClosedWhenItsSelectIsUncertain(t *testing.T) {
 		}
 		must(t, one.Freeze())
 		c.send(queue + encodeCommand("EXEC"))
-		eventually(t, "EXEC to be sent", func() bool { return env.counters().Accepted == 4 })
+		eventually(t, "EXEC to be sent", func() bool { return env.counters().Accepted == 4 && env.allSent() })
 		env.switchMaster(two.Addr)
 		c.expectClosed()
 	}
