@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"holdfast/config"
 )
@@ -66,7 +67,13 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 		}
 		return bytes
 	}
-	eventually(t, "the node to stop accepting data", func() bool { return stuckBytes() > 0 })
+	eventually(t, "the node to stop accepting data", func() bool {
+		allStuck := true // otherwise another upstream could become stuck after CloseClientsAt
+		env.forEachSharedUpstream(func(u *upstream) {
+			allStuck = allStuck && (unackedBytes(u.fd) == 0 || u.isStuck(time.Now().Add(-stallThreshold)))
+		})
+		return allStuck && stuckBytes() > 0
+	})
 	env.proxy.CloseClientsAt([]netip.Addr{netip.MustParseAddr("127.0.0.1")})
 	if n := stuckBytes(); n > 0 {
 		t.Errorf("%d bytes are still waiting to be sent, want 0", n)

@@ -98,7 +98,7 @@ func TestGoRedisGetsNoMovingWithoutMaster(t *testing.T) {
 	env := newTestEnv(t, node.Addr, withLongDrainTimeout)
 	c := env.dialWithLibraryName("go-redis(,go1.26)")
 	env.killMasterAndAwaitDoubt(node)
-	env.syncLoops()
+	env.waitForViewApplied()
 	done := env.startDrain()
 	c.expectClosed()
 	env.waitForDrain(done)
