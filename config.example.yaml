@@ -5,9 +5,9 @@
 #
 # "key: value" shows the default, if the key has one. "#key: value" is an optional key.
 #
-# Durations: 1500ms, 30s, 5m. Sizes: bytes, KB, MB, GB, KiB, MiB, GiB.
-# Addresses: host:port. Listener, announce, health and Sentinel addresses also accept
-# go-sockaddr templates: '{{ GetInterfaceIP "eth0" }}:6379'.
+# Durations: 1500ms, 30s, 5m, 1d. Sizes: 256mb, 256Mi, 1.5GiB. Addresses: host:port, host,
+# port or URL. docs/configuration.md#forms lists all forms.
+# Addresses also accept go-sockaddr templates: '{{ GetInterfaceIP "eth0" }}:6379'.
 # ${NAME} is replaced by that environment variable.
 # Put passwords in single quotes. A password_file has one line and is reread when it
 # changes; its path is relative to the working directory. Passwords are never logged.
@@ -16,7 +16,10 @@
 #
 #   HOLDFAST_SENTINEL_USERNAME, _PASSWORD, _PASSWORD_FILE    sentinel.username ...
 #   HOLDFAST_REDIS_USERNAME, _PASSWORD, _PASSWORD_FILE       redis.username ...
-#   HOLDFAST_SENTINELS      sentinel.addresses, comma-separated
+#   HOLDFAST_SENTINEL_TLS, _ENABLED, _CA_FILE, _CERT_FILE, _KEY_FILE, _SERVER_NAME, _VERIFY
+#   HOLDFAST_REDIS_TLS, _ENABLED, _CA_FILE, _CERT_FILE, _KEY_FILE, _SERVER_NAME, _VERIFY
+#                           sentinel.tls and redis.tls, as in HOLDFAST_REDIS_TLS_CA_FILE
+#   HOLDFAST_SENTINELS      sentinel.addresses
 #   HOLDFAST_RELEASE        failover.release
 #   HOLDFAST_HEALTH         health.address
 #   HOLDFAST_LOG_LEVEL      log.level
@@ -27,6 +30,7 @@
 #   HOLDFAST_MASTER         master
 #   HOLDFAST_LISTEN         address; default 0.0.0.0:6379
 #   HOLDFAST_LISTEN_PASSWORD, HOLDFAST_LISTEN_PASSWORD_FILE, HOLDFAST_TRUST, HOLDFAST_ANNOUNCE
+#   HOLDFAST_LISTEN_TLS followed by _CERT_FILE, _KEY_FILE or _CLIENT_CA_FILE
 #
 # HOLDFAST_SENTINEL_LISTEN, or the flag --sentinel-listen, adds a listener with role: sentinel
 # at that address.
@@ -69,6 +73,7 @@ redis:
   # TLS to the nodes. Not used for listeners with mode: tunnel. All TLS files are PEM, and
   # are reread when they change.
   #tls:
+    # Default: true if another key of this section is set. "tls: true" is short for this.
     #enabled: true
     # CAs for the nodes' certificates. Default: the system's.
     #ca_file: /etc/holdfast/ca.pem
@@ -239,7 +244,7 @@ handover:
 
 # HTTP server for probes, metrics and status. It has no password: restrict it to operators.
 health:
-  # "" disables it. Port 0 picks a free port.
+  # "" or off disables it. Port 0 picks a free port.
   address: 127.0.0.1:9121
 
 # Virtual IP addresses, owned by one machine at a time (docs/vip.md). One entry per VRRP

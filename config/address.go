@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -33,55 +34,62 @@ func (e endpoint) isLoopback() bool {
 	return ip.IsLoopback() || e.host == "localhost"
 }
 
-// resolveListenAddress expands and validates a listen address in place. For an invalid address it
+// resolveListenAddress converts a listen address to host:port in place. For an invalid address it
 // returns the zero endpoint, which overlaps with nothing.
-func (ld *loader) resolveListenAddress(key string, address *string) endpoint {
-	e, _ := ld.resolveAddress(key, address)
+func (ld *loader) resolveListenAddress(key string, address *string, form addressForm) endpoint {
+	e, _ := ld.resolveAddress(key, address, form)
 	if ip, err := netip.ParseAddr(e.host); err == nil && ip.IsUnspecified() {
 		e.host = ""
 	}
 	return e
 }
 
-// resolveDialAddress expands and validates a dial address in place.
-func (ld *loader) resolveDialAddress(key string, address *string) (endpoint, bool) {
-	e, ok := ld.resolveAddress(key, address)
-	switch {
-	case !ok:
-	case e.host == "":
-		ld.errorf(key, "%q has no host; write host:port", *address)
-	case e.port == 0:
-		ld.errorf(key, "%q has an invalid port; use 1 to 65535", *address)
-	default:
-		return e, true
-	}
-	return e, false
+// resolveDialAddress converts a dial address to host:port in place.
+func (ld *loader) resolveDialAddress(key string, address *string, form addressForm) (endpoint, bool) {
+	e, ok := ld.resolveAddress(key, address, form)
+	return e, ok && ld.checkDialable(key, *address, e)
 }
 
-func (ld *loader) resolveAddress(key string, address *string) (endpoint, bool) {
-	resolved, err := expandAddress(*address)
-	if err != nil {
+func (ld *loader) checkDialable(key, address string, e endpoint) bool {
+	switch {
+	case e.host == "":
+		ld.errorf(key, "%q has no host; write host:port", address)
+	case e.port == 0:
+		ld.errorf(key, "%q has an invalid port; use 1 to 65535", address)
+	default:
+		return true
+	}
+	return false
+}
+
+func (ld *loader) resolveAddress(key string, address *string, form addressForm) (endpoint, bool) {
+	a, e, err := form.resolve(*address)
+	if err = cmp.Or(err, a.checkPlain()); err != nil {
 		ld.errorf(key, "%v", err)
 		return endpoint{}, false
 	}
-	e, err := parseAddress(resolved)
-	if err != nil {
-		ld.errorf(key, "%v", err)
-		return endpoint{}, false
-	}
-	*address = resolved
+	*address = a.hostPort
 	return e, true
 }
 
-// expandAddress expands a go-sockaddr template such as {{ GetInterfaceIP "eth0" }}:6379. Template
-// functions return an empty string if the interface or address does not exist. That is an error
-// here, because a listener on ":6379" would be exposed on all interfaces.
-func expandAddress(address string) (string, error) {
-	resolved, err := expandTemplate(address)
-	if err == nil && resolved != address && (strings.HasPrefix(resolved, ":") || strings.HasPrefix(resolved, "[]")) {
-		return "", fmt.Errorf("%q matches no address on this machine", address)
+// resolve expands, completes and validates an address. It may be a go-sockaddr template such as
+// {{ GetInterfaceIP "eth0" }}:6379. Template functions return an empty string if the interface or
+// address does not exist. That is an error, because a listener on ":6379" would be exposed on all
+// interfaces.
+func (f addressForm) resolve(text string) (a writtenAddress, e endpoint, err error) {
+	text = trimValue(text)
+	expanded, err := expandTemplate(text)
+	if err != nil {
+		return a, e, err
 	}
-	return resolved, err
+	if a, err = f.parse(expanded); err != nil {
+		return a, e, err
+	}
+	if expanded != text && !a.hasHost {
+		return a, e, fmt.Errorf("%q matches no address on this machine", text)
+	}
+	e, err = parseAddress(a.hostPort)
+	return a, e, err
 }
 
 // expandTemplate evaluates a go-sockaddr template. Other text is returned unchanged.
@@ -145,7 +153,7 @@ func (ld *loader) decodeIP(key, text string, ip *netip.Addr) {
 		parsed, err = prefix.Addr(), nil
 	}
 	if err != nil || parsed.Zone() != "" {
-		ld.errorf(key, "%q is not an IP address", expanded)
+		ld.errorf(key, "%q is not an IP address; write one like 10.0.0.100, without a port", expanded)
 		return
 	}
 	*ip = parsed.Unmap()
@@ -158,11 +166,11 @@ func parseAddress(address string) (endpoint, error) {
 	}
 	// An invalid address may be a URL, an option or a list that contains a password, so the errors
 	// do not quote it. The caller adds the key and the line.
-	if strings.ContainsAny(address, "/@") {
-		return endpoint{}, errors.New("must be host:port, without a scheme, user or path")
-	}
 	if strings.Contains(address, "=") {
 		return endpoint{}, errors.New("must be host:port; set options with their own keys")
+	}
+	if strings.ContainsAny(address, ",; ") {
+		return endpoint{}, errors.New("must be a single host:port, without spaces or commas")
 	}
 	host, digits, err := net.SplitHostPort(address)
 	if err != nil {

@@ -50,8 +50,8 @@ func loopbackInterface(t *testing.T) string {
 // An unset variable leaves an empty name, which go-sockaddr would match against any interface.
 func TestTemplateRejectsEmptyName(t *testing.T) {
 	for _, address := range []string{`{{ GetInterfaceIP "" }}:1`, `{{ GetInterfaceIP " " }}:1`, "{{ GetAllInterfaces | include `name` `` | attr `address` }}:1"} {
-		if got, err := expandAddress(address); err == nil {
-			t.Errorf("expandAddress(%s) = %s, want an error", address, got)
+		if got, _, err := listenerForm.resolve(address); err == nil {
+			t.Errorf("resolve(%s) = %s, want an error", address, got.hostPort)
 		}
 	}
 }
@@ -83,8 +83,8 @@ func TestTemplateAllowsOtherEmptyStrings(t *testing.T) {
 		`{{ or "" "127.0.0.1" }}`,
 		`{{/* not "" */}}127.0.0.1`,
 	} {
-		if got, err := expandAddress(text + ":6379"); err != nil || got != "127.0.0.1:6379" {
-			t.Errorf("expandAddress(%s) = %q, %v; want 127.0.0.1:6379", text, got, err)
+		if got, _, err := listenerForm.resolve(text + ":6379"); err != nil || got.hostPort != "127.0.0.1:6379" {
+			t.Errorf("resolve(%s) = %q, %v; want 127.0.0.1:6379", text, got.hostPort, err)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func TestOverlapsMatchesListen(t *testing.T) {
 			}
 			var d loader
 			a, b := host+":"+port, other+":"+port
-			overlaps := d.resolveListenAddress("a", &a).overlaps(d.resolveListenAddress("b", &b))
+			overlaps := d.resolveListenAddress("a", &a, listenerForm).overlaps(d.resolveListenAddress("b", &b, listenerForm))
 			if overlaps != (err != nil) {
 				t.Errorf("%s and %s: overlaps = %v, but Listen returned %v", a, b, overlaps, err)
 			}

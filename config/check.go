@@ -11,6 +11,8 @@ import (
 // check reports values that are out of range, missing or contradictory. It also resolves addresses,
 // so that duplicates are detected regardless of spelling.
 func (ld *loader) check() {
+	ld.implyTLS("sentinel.tls", &ld.Sentinel.TLS)
+	ld.implyTLS("redis.tls", &ld.Redis.TLS)
 	ld.checkSentinel()
 	ld.checkLogin("redis.", ld.Redis.Login)
 	ld.checkClientTLS("redis.tls", &ld.Redis.TLS)
@@ -20,10 +22,10 @@ func (ld *loader) check() {
 	ld.checkVIPs()
 	ld.checkHandover(bound)
 
-	checkOneOf(ld, "failover.release", ld.Failover.Release, Confirmed, Promoted)
-	checkOneOf(ld, "failover.lineage", ld.Failover.Lineage, LineageWarn, LineageRequire)
-	checkOneOf(ld, "log.level", ld.Log.Level, "debug", "info", "warn", "error")
-	checkOneOf(ld, "log.format", ld.Log.Format, "auto", "json", "console")
+	checkOneOf(ld, "failover.release", &ld.Failover.Release, Confirmed, Promoted)
+	checkOneOf(ld, "failover.lineage", &ld.Failover.Lineage, LineageWarn, LineageRequire)
+	checkOneOf(ld, "log.level", &ld.Log.Level, "debug", "info", "warn", "error")
+	checkOneOf(ld, "log.format", &ld.Log.Format, "auto", "json", "console")
 
 	checkRange(ld, "log.slow_commands", ld.Log.Slow, 0, Duration(time.Hour))
 	if ld.Hold.MaxWait != Auto {
@@ -39,23 +41,17 @@ func (ld *loader) check() {
 	checkRange(ld, "handover.linger", ld.Handover.Linger, 0, Duration(7*24*time.Hour))
 }
 
+// implyTLS turns TLS on if the section has settings and does not say otherwise.
+func (ld *loader) implyTLS(key string, t *ClientTLS) {
+	if ld.origin[key+".enabled"] == "" && *t != (ClientTLS{}) {
+		t.Enabled = true
+	}
+}
+
 func (ld *loader) checkSentinel() {
 	s := &ld.Sentinel
 	if len(s.Addresses) == 0 {
-		ld.errorf("sentinel.addresses", "at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
-	}
-	seen := make(map[endpoint]int)
-	for i := range s.Addresses {
-		key := elementPath("sentinel.addresses", i)
-		e, ok := ld.resolveDialAddress(key, &s.Addresses[i])
-		if !ok {
-			continue
-		}
-		if first, duplicate := seen[e]; duplicate {
-			ld.errorf(key, "%q is a duplicate of %s", s.Addresses[i], elementPath("sentinel.addresses", first))
-			continue
-		}
-		seen[e] = i
+		ld.errorf("sentinel.addresses", "at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
 	}
 	ld.checkLogin("sentinel.", s.Login)
 	ld.checkClientTLS("sentinel.tls", &s.TLS)
@@ -92,7 +88,7 @@ func (ld *loader) checkAddressMapEntry(announced, reachable string) {
 // default user.
 func (ld *loader) checkLogin(prefix string, l Login) {
 	if l.Username != "" && !hasPassword(l) {
-		ld.errorf(prefix+"username", "is set without a password")
+		ld.errorf(prefix+"username", "is set without a password; set password or password_file, or remove the username")
 	}
 }
 
@@ -102,12 +98,19 @@ func hasPassword(l Login) bool { return l.Password != "" || l.PasswordFile != ""
 // checkListeners validates all listeners and returns their addresses.
 func (ld *loader) checkListeners() (bound []endpoint) {
 	if len(ld.Listeners) == 0 {
-		ld.errorf("listeners", "at least one is required; add one here or set HOLDFAST_MASTER")
+		ld.errorf("listeners", "at least one is required; add one here, or name the master in --master or HOLDFAST_MASTER")
 	}
 	for i := range ld.Listeners {
 		l := &ld.Listeners[i]
-		key := listenerKey(i, "address")
-		e := ld.resolveListenAddress(key, &l.Address)
+		checkOneOf(ld, listenerKey(i, "role"), &l.Role, RoleMaster, RoleReplica, RoleSentinel)
+		key, form := listenerKey(i, "address"), listenerForm
+		if l.Role == RoleSentinel {
+			form = endpointForm
+		}
+		if a, err := form.parse(trimValue(l.Address)); err == nil && a.usesTLS() && !l.TLS.On() && l.Mode != Tunnel {
+			ld.errorf(key, "asks for TLS, but the listener has no certificate; set tls.cert_file and tls.key_file")
+		}
+		e := ld.resolveListenAddress(key, &l.Address, form)
 		ld.checkPortConflict(key, l.Address, e, bound)
 		bound = append(bound, e)
 		ld.checkListener(i, l)
@@ -127,28 +130,27 @@ func (ld *loader) checkReplicaSelection(i int, l *Listener) {
 
 func (ld *loader) checkListener(i int, l *Listener) {
 	masterPath := listenerKey(i, "master")
-	if l.Master == "" {
-		ld.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER")
+	if l.Master = strings.TrimSpace(l.Master); l.Master == "" {
+		ld.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER")
 	}
 	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
-		ld.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character", l.Master)
+		ld.errorf(masterPath, "%q is not a valid master name: it contains a space or a control character; write it as in the line \"sentinel monitor\" of sentinel.conf", l.Master)
 	}
-	checkOneOf(ld, listenerKey(i, "role"), l.Role, RoleMaster, RoleReplica, RoleSentinel)
 	ld.checkNetworks(i, l)
 	if l.Role == RoleSentinel {
 		ld.rejectDataKeys(i, l)
 		ld.checkServerTLS(listenerKey(i, "tls"), l.TLS)
 		return
 	}
-	checkOneOf(ld, listenerKey(i, "mode"), l.Mode, Shared, Dedicated, Tunnel)
-	checkOneOf(ld, listenerKey(i, "reads"), l.Reads, FromMaster, FromReplicas)
-	checkOneOf(ld, listenerKey(i, "consistency"), l.Consistency, BySession, Eventual)
+	checkOneOf(ld, listenerKey(i, "mode"), &l.Mode, Shared, Dedicated, Tunnel)
+	checkOneOf(ld, listenerKey(i, "reads"), &l.Reads, FromMaster, FromReplicas)
+	checkOneOf(ld, listenerKey(i, "consistency"), &l.Consistency, BySession, Eventual)
 	if l.Reads == FromReplicas && l.Mode != Shared {
 		ld.errorf(listenerKey(i, "reads"), "reading from replicas requires mode: shared")
 	}
 	if l.Role == RoleReplica && (l.Acknowledge != AckMaster || l.MaxUnreplicated != 0) {
-		ld.errorf(listenerKey(i, "role"), "replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes")
+		ld.errorf(listenerKey(i, "role"), "replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes; remove them")
 	}
 	ld.checkLogin(listenerKey(i, "redis."), l.Redis)
 	ld.checkServerTLS(listenerKey(i, "tls"), l.TLS)
@@ -156,7 +158,7 @@ func (ld *loader) checkListener(i int, l *Listener) {
 		checkRange(ld, listenerKey(i, "max_wait"), *l.MaxWait, 0, Duration(time.Hour))
 	}
 	checkRange(ld, listenerKey(i, "acknowledge_timeout"), l.AcknowledgeTimeout, Duration(50*time.Millisecond), Duration(time.Minute))
-	checkOneOf(ld, listenerKey(i, "acknowledge_without"), l.AcknowledgeWithout, Refuse, Continue)
+	checkOneOf(ld, listenerKey(i, "acknowledge_without"), &l.AcknowledgeWithout, Refuse, Continue)
 	if l.MaxUnreplicated != 0 {
 		checkRange(ld, listenerKey(i, "max_unreplicated"), l.MaxUnreplicated, Duration(50*time.Millisecond), Duration(time.Minute))
 	}
@@ -177,7 +179,7 @@ func (ld *loader) checkListener(i int, l *Listener) {
 func (ld *loader) checkTunnel(i int, l *Listener) {
 	reject := func(name string, isSet bool) {
 		if isSet {
-			ld.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without parsing them")
+			ld.errorf(listenerKey(i, name), "cannot be set in mode tunnel, which forwards bytes without parsing them; remove it, or use another mode")
 		}
 	}
 	reject("redis", l.Redis != (Login{}))
@@ -190,10 +192,11 @@ func (ld *loader) checkTunnel(i int, l *Listener) {
 }
 
 func (ld *loader) checkHealth(bound []endpoint) {
-	if ld.Health.Address == "" {
+	if ld.Health.Address == "" || isOff(ld.Health.Address) {
+		ld.Health.Address = ""
 		return
 	}
-	e := ld.resolveListenAddress("health.address", &ld.Health.Address)
+	e := ld.resolveListenAddress("health.address", &ld.Health.Address, healthForm)
 	ld.checkPortConflict("health.address", ld.Health.Address, e, bound)
 }
 
@@ -201,24 +204,17 @@ func (ld *loader) checkHealth(bound []endpoint) {
 func (ld *loader) checkPortConflict(key, address string, e endpoint, bound []endpoint) {
 	for i := range bound {
 		if e.overlaps(bound[i]) {
-			ld.errorf(key, "%q conflicts with %s, %q", address, listenerKey(i, "address"), ld.Listeners[i].Address)
+			ld.errorf(key, "%q conflicts with %s, %q; use another port", address, listenerKey(i, "address"), ld.Listeners[i].Address)
 		}
 	}
 }
 
-func checkOneOf[T ~string](d *loader, key string, value T, known ...T) {
-	if slices.Contains(known, value) {
-		return
-	}
-	names := make([]string, len(known))
-	for i := range known {
-		names[i] = string(known[i])
-	}
-	d.errorf(key, "%q is invalid; valid values: %s", value, strings.Join(names, ", "))
-}
-
 func checkRange[T int | Duration | Size](d *loader, key string, value, lowest, highest T) {
-	if value < lowest || value > highest {
+	switch {
+	case lowest <= value && value <= highest:
+	case d.bareNumbers[key]:
+		d.errorf(key, "%v is out of range; must be between %v and %v (a number without a unit means seconds)", value, lowest, highest)
+	default:
 		d.errorf(key, "%v is out of range; must be between %v and %v", value, lowest, highest)
 	}
 }

@@ -117,6 +117,9 @@ func TestExampleListsEveryVariable(t *testing.T) {
 				return ""
 			}
 		}
+		if section, key, ok := strings.Cut(name, "_TLS_"); ok && regexp.MustCompile(section+`_TLS\b.*\b_`+key+`\b`).MatchString(text) {
+			return ""
+		}
 		if !regexp.MustCompile(`\b` + name + `\b`).MatchString(text) {
 			t.Errorf("%s is not in the example", name)
 		}

@@ -3,76 +3,64 @@ package config
 import (
 	"encoding"
 	"fmt"
-	"net/netip"
 	"reflect"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
 	"gopkg.in/yaml.v3"
 )
 
-// yaml.v3 only parses the file; decoding is done here. The yaml.v3 decoder does not report key
-// paths, mentions Go types in its errors, is not strict inside custom unmarshalers (Node.Decode
-// starts a new decoder) and clears the defaults of list elements.
+// yaml.v3 only parses the file; decoding is done here, for variables and flags too. The yaml.v3
+// decoder does not report key paths, mentions Go types in its errors, is not strict inside custom
+// unmarshalers (Node.Decode starts a new decoder) and clears the defaults of list elements.
 
-// decode decodes n, which appears on the given line, into v, which contains the default. A null
-// keeps the default and counts as unset. The types in Config are not recursive, so a
-// self-referencing anchor cannot cause infinite recursion.
-func (ld *loader) decode(key string, line int, n *yaml.Node, v reflect.Value) {
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
-	if isNull(n) {
+// decode decodes n into v, which contains the default. origin is the line, variable or flag that n
+// comes from. A null keeps the default and counts as unset. The types in Config are not recursive,
+// so a self-referencing anchor cannot cause infinite recursion.
+func (ld *loader) decode(key, origin string, n *yaml.Node, v reflect.Value) {
+	if n = resolveAlias(n); isNull(n) {
 		return
 	}
-	ld.origin[key] = lineLabel(line)
+	ld.origin[key] = origin
 	if v.Kind() == reflect.Pointer { // an optional key, where nil means unset
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
 	}
 	switch t := v.Addr().Interface().(type) {
-	case *netip.Addr: // its UnmarshalText supports no templates and has errors unsuitable for operators
-		if text, ok := ld.expandedText(key, n); ok {
-			ld.decodeIP(key, text, t)
-		}
-		return
 	case *Command:
-		ld.noExpand = true // variables are left for the command's own shell
-		defer func() { ld.noExpand = false }()
-		if n.Kind == yaml.ScalarNode {
-			if text, ok := ld.scalarText(key, n); ok {
-				*t = strings.Fields(text)
-			}
+		ld.decodeCommand(key, n, t)
+		return
+	case *int:
+		if ld.decodeYAMLInt(key, n, t) {
 			return
 		}
-	case encoding.TextUnmarshaler:
-		if text, ok := ld.expandedText(key, n); ok {
-			if err := t.UnmarshalText([]byte(text)); err != nil {
-				ld.errorf(key, "%v", err)
-			}
-		}
-		return
 	}
-	switch v.Kind() {
-	case reflect.Struct:
+	switch {
+	case isSection(v.Type()):
 		ld.decodeStruct(key, n, v)
-	case reflect.Slice:
+	case v.Kind() == reflect.Slice:
 		ld.decodeList(key, n, v)
-	case reflect.Map:
+	case v.Kind() == reflect.Map:
 		ld.decodeMap(key, n, v)
-	case reflect.String:
+	default:
 		if text, ok := ld.expandedText(key, n); ok {
-			v.SetString(text)
-		}
-	case reflect.Bool:
-		if ld.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
-			ld.errorf(key, "must be true or false")
-		}
-	case reflect.Int:
-		if ld.expandedScalar(key, n).Decode(v.Addr().Interface()) != nil {
-			ld.errorf(key, "must be a whole number")
+			ld.setScalar(key, text, v)
 		}
 	}
+}
+
+// isSection reports whether t is written as a mapping with fixed keys.
+func isSection(t reflect.Type) bool {
+	return t.Kind() == reflect.Struct && !reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
+}
+
+func resolveAlias(n *yaml.Node) *yaml.Node {
+	if n.Kind == yaml.AliasNode {
+		return n.Alias
+	}
+	return n
 }
 
 func isNull(n *yaml.Node) bool {
@@ -81,95 +69,227 @@ func isNull(n *yaml.Node) bool {
 
 func (ld *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 	names, fields := yamlFields(v)
-	ld.forEachKey(key, n, func(name, value *yaml.Node) {
-		path := fieldPath(key, name.Value)
-		ld.keyLines[path] = name.Line
-		switch field, known := fields[name.Value]; {
+	if n.Kind != yaml.MappingNode {
+		ld.decodeSwitch(key, n, names, fields["enabled"])
+		return
+	}
+	standardName := func(name string) string {
+		if i := slices.IndexFunc(names, func(known string) bool { return foldName(known) == foldName(name) }); i >= 0 {
+			return names[i]
+		}
+		return name
+	}
+	ld.forEachKey(key, n, standardName, func(name string, nameNode, value *yaml.Node) {
+		path := fieldPath(key, name)
+		ld.keyLines[path] = nameNode.Line
+		switch field, known := fields[name]; {
 		case known && field.Type() == reflect.TypeFor[Secret]():
-			ld.decodePassword(path, name, value, field.Addr().Interface().(*Secret))
+			ld.decodePassword(path, nameNode, value, field.Addr().Interface().(*Secret))
 		case known:
-			ld.decode(path, name.Line, value, field)
-		case fields["password"].IsValid() && !strings.Contains(name.Value, ":") && splitsPassword(n, name):
+			ld.decode(path, lineLabel(nameNode.Line), value, field)
+		case key == "" && (strings.HasPrefix(name, "x-") || ld.aliased[value]): // a place for anchors, as in Compose files
+		case fields["password"].IsValid() && !strings.Contains(name, ":") && splitsPassword(n, nameNode):
 			ld.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
 		default:
-			ld.origin[path] = lineLabel(name.Line)
+			ld.origin[path] = lineLabel(nameNode.Line)
 			ld.errorf(path, "unknown key; valid keys here: %s", strings.Join(names, ", "))
 		}
 	})
 }
 
+// foldName removes the differences between max_wait, max-wait and maxWait.
+func foldName(name string) string { return strings.ToLower(wordSeparators.Replace(name)) }
+
+var wordSeparators = strings.NewReplacer("_", "", "-", "")
+
+// decodeSwitch decodes a section that is written as a single value, like tls: true. enabled is the
+// section's key of that name, if it has one.
+func (ld *loader) decodeSwitch(key string, n *yaml.Node, names []string, enabled reflect.Value) {
+	if n.Kind == yaml.ScalarNode && enabled.IsValid() {
+		if text, ok := ld.expandedText(key, n); ok {
+			ld.origin[key+".enabled"] = ld.origin[key]
+			ld.setScalar(key, text, enabled)
+		}
+		return
+	}
+	if n.Kind == yaml.ScalarNode && strings.HasSuffix(key, ".tls") { // a listener's TLS is on if it has a certificate
+		text, _ := ld.expandedText(key, n)
+		if on, ok := parseBool(trimValue(text)); on || !ok {
+			ld.errorf(key, "needs a certificate; write tls: {cert_file: FILE, key_file: FILE}")
+		}
+		return
+	}
+	ld.errorf(key, "must be a mapping (key: value pairs); valid keys here: %s", strings.Join(names, ", "))
+}
+
 func (ld *loader) decodeMap(key string, n *yaml.Node, v reflect.Value) {
+	if n.Kind != yaml.MappingNode {
+		ld.errorf(key, "must be a mapping (key: value pairs)")
+		return
+	}
 	v.Set(reflect.MakeMap(v.Type()))
-	ld.forEachKey(key, n, func(name, value *yaml.Node) {
+	ld.forEachKey(key, n, strings.TrimSpace, func(entry string, name, value *yaml.Node) {
 		element := reflect.New(v.Type().Elem()).Elem()
-		entry := name.Value
 		if variableRef.MatchString(entry) {
 			ld.origin[entryPath(key, entry)] = lineLabel(name.Line)
 			entry, _ = ld.expandedText(entryPath(key, entry), name)
 		}
 		path := entryPath(key, entry)
 		if v.MapIndex(reflect.ValueOf(entry)).IsValid() {
-			ld.errorf(path, "duplicate key, set again on line %d", name.Line)
+			ld.errorf(path, "duplicate key, set again on line %d; remove one", name.Line)
 		}
-		ld.decode(path, name.Line, value, element)
+		ld.decode(path, lineLabel(name.Line), value, element)
 		v.SetMapIndex(reflect.ValueOf(entry), element)
 	})
 }
 
+// decodeList decodes a list, or a single element without one. An element that is text may contain
+// several values.
 func (ld *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
+	items := n.Content
 	if n.Kind != yaml.SequenceNode {
-		ld.errorf(key, "must be a list")
-		return
+		items = []*yaml.Node{n}
 	}
-	v.Set(reflect.MakeSlice(v.Type(), len(n.Content), len(n.Content)))
-	for i, item := range n.Content {
-		if ld.valueCount++; ld.valueCount > maxValues {
-			return
-		}
-		switch element := v.Index(i).Addr().Interface().(type) {
+	v.Set(reflect.MakeSlice(v.Type(), 0, len(items)))
+	add := func() reflect.Value {
+		v.Set(reflect.Append(v, reflect.Zero(v.Type().Elem())))
+		element := v.Index(v.Len() - 1)
+		switch element := element.Addr().Interface().(type) {
 		case *Listener:
 			*element = DefaultListener()
 		case *VIP:
 			*element = DefaultVIP()
 		}
-		ld.decode(elementPath(key, i), item.Line, item, v.Index(i))
+		return element
 	}
-}
-
-// forEachKey calls visit for each key of the mapping n. It reports duplicate and non-scalar keys as
-// errors.
-func (ld *loader) forEachKey(key string, n *yaml.Node, visit func(name, value *yaml.Node)) {
-	if n.Kind != yaml.MappingNode {
-		ld.errorf(key, "must be a mapping (key: value pairs)")
-		return
-	}
-	firstLine := make(map[string]int)
-	for i := 0; i < len(n.Content); i += 2 {
+	for _, item := range items {
 		if ld.valueCount++; ld.valueCount > maxValues {
 			return
 		}
-		name, value := n.Content[i], n.Content[i+1]
-		path := fieldPath(key, name.Value)
-		switch line := firstLine[name.Value]; {
-		case name.Kind != yaml.ScalarNode:
-			path = fieldPath(key, "?")
-			ld.origin[path] = lineLabel(name.Line)
-			ld.errorf(path, "a key must be plain text")
-		case line != 0:
-			ld.origin[path] = lineLabel(name.Line)
-			ld.errorf(path, "duplicate key, first set on line %d", line)
-		default:
-			firstLine[name.Value] = name.Line
-			visit(name, value)
+		path, origin := elementPath(key, v.Len()), ld.origin[key]
+		if item.Line != 0 {
+			origin = lineLabel(item.Line)
+		}
+		if item = resolveAlias(item); item.Kind != yaml.ScalarNode || isNull(item) || isSection(v.Type().Elem()) {
+			ld.decode(path, origin, item, add())
+			continue
+		}
+		ld.origin[path] = origin
+		text, _ := ld.expandedText(path, item)
+		for _, value := range splitList(text) {
+			path = elementPath(key, v.Len())
+			ld.valueCount++
+			ld.origin[path] = origin
+			ld.redactExpansion(path, item.Value, value)
+			ld.setScalar(path, value, add())
 		}
 	}
+}
+
+var (
+	// listValue matches one value of a list. An address template may contain separators.
+	listValue = regexp.MustCompile(`(?s)(?:\{\{.*?\}\}|[^\s\p{Z},;])+`)
+	// spacedPort matches "host 6379", as in redis.conf, and "host: 6379".
+	spacedPort = regexp.MustCompile(`((?:^|[\s,;])(?:[\w.-]*[A-Za-z.][\w-]*|\[[\w:.%]+\])):?[ \t]+(\d+)([\s,;]|$)`)
+)
+
+// splitList splits text at commas, semicolons and spaces. It returns at least one value.
+func splitList(text string) []string {
+	if !strings.Contains(text, "{{") {
+		text = joinPorts(joinPorts(trimValue(text))) // one pass skips a host that directly follows a match
+	}
+	var values []string
+	for _, value := range listValue.FindAllString(text, -1) {
+		if value = trimValue(value); value != "" {
+			values = append(values, value)
+		}
+	}
+	if len(values) == 0 {
+		return []string{""}
+	}
+	return values
+}
+
+func joinPorts(text string) string { return spacedPort.ReplaceAllString(text, "$1:$2$3") }
+
+// decodeCommand decodes a list of arguments, or a string that is split at spaces. Variables are left
+// for the command's own shell.
+func (ld *loader) decodeCommand(key string, n *yaml.Node, command *Command) {
+	if n.Kind == yaml.MappingNode {
+		ld.errorf(key, "must be a list")
+		return
+	}
+	if n.Kind == yaml.ScalarNode {
+		text, _ := ld.scalarText(key, n)
+		*command = strings.Fields(text)
+		if strings.ContainsFunc(text, isQuote) {
+			ld.warn(key, `is split at every space, and its quotes are passed to the program; write a list instead, like [/bin/echo, "two words"]`)
+		}
+		return
+	}
+	*command = make(Command, len(n.Content))
+	for i, item := range n.Content {
+		if ld.valueCount++; ld.valueCount > maxValues {
+			return
+		}
+		if item = resolveAlias(item); !isNull(item) {
+			ld.origin[elementPath(key, i)] = lineLabel(item.Line)
+			(*command)[i], _ = ld.scalarText(elementPath(key, i), item)
+		}
+	}
+}
+
+// forEachKey calls visit for each key of the mapping n, including those that it merges in with <<.
+// standardName maps the spellings of a key to one name. Duplicate and non-scalar keys are errors.
+func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string) string, visit func(name string, nameNode, value *yaml.Node)) {
+	keyError := func(name string, line int, format string, args ...any) {
+		ld.origin[fieldPath(key, name)] = lineLabel(line)
+		ld.errorf(fieldPath(key, name), format, args...)
+	}
+	visited, merged := make(map[string]bool), make(map[*yaml.Node]bool)
+	var walk func(n *yaml.Node)
+	walk = func(n *yaml.Node) {
+		merged[n] = true
+		firstLine := make(map[string]int)
+		var sources []*yaml.Node
+		for i := 0; i < len(n.Content); i += 2 {
+			if ld.valueCount++; ld.valueCount > maxValues {
+				return
+			}
+			nameNode, value := n.Content[i], n.Content[i+1]
+			switch name := standardName(nameNode.Value); {
+			case nameNode.Kind != yaml.ScalarNode:
+				keyError("?", nameNode.Line, "a key must be plain text; put quotes around a value that begins with [ or {")
+			case nameNode.ShortTag() == "!!merge" && resolveAlias(value).Kind == yaml.SequenceNode:
+				sources = append(sources, resolveAlias(value).Content...)
+				ld.valueCount += len(resolveAlias(value).Content)
+			case nameNode.ShortTag() == "!!merge":
+				sources = append(sources, value)
+			case firstLine[name] != 0:
+				keyError(name, nameNode.Line, "duplicate key, first set on line %d; remove one", firstLine[name])
+			default:
+				if firstLine[name] = nameNode.Line; !visited[name] { // the first mapping that has a key wins
+					visited[name] = true
+					visit(name, nameNode, value)
+				}
+			}
+		}
+		for _, source := range sources {
+			if mapping := resolveAlias(source); mapping.Kind != yaml.MappingNode {
+				keyError("<<", source.Line, "must refer to a mapping, like <<: *defaults")
+			} else if !merged[mapping] {
+				walk(mapping)
+			}
+		}
+	}
+	walk(n)
 }
 
 // scalarText returns the literal text of a scalar regardless of its YAML type, so that a password
 // such as 0123 stays as written. Errors do not quote the value, which may be a password.
 func (ld *loader) scalarText(key string, n *yaml.Node) (string, bool) {
 	if n.Kind != yaml.ScalarNode {
-		ld.errorf(key, "must be a single value")
+		ld.errorf(key, `must be a single value; put quotes around one that begins with [ or {, or contains ": "`)
 		return "", false
 	}
 	switch n.ShortTag() {

@@ -1,40 +1,118 @@
 package config
 
 import (
-	"strconv"
+	"reflect"
+	"slices"
 	"strings"
+
+	"gopkg.in/yaml.v3"
 )
+
+// A variable is an environment variable and the key that it sets.
+type variable struct {
+	name, key string
+	field     any // pointer to the key's field
+}
+
+// globalVariables lists the variables for keys outside listeners. Variables are looked up by name
+// and never enumerated: for a Service named holdfast, Kubernetes sets HOLDFAST_PORT and other
+// unrelated variables.
+func (c *Config) globalVariables() []variable {
+	return slices.Concat([]variable{
+		{"HOLDFAST_SENTINELS", "sentinel.addresses", &c.Sentinel.Addresses},
+		{"HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &c.Sentinel.Username},
+		{"HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &c.Sentinel.Password},
+		{"HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &c.Sentinel.PasswordFile},
+		{"HOLDFAST_SENTINEL_TLS", "sentinel.tls.enabled", &c.Sentinel.TLS.Enabled},
+		{"HOLDFAST_REDIS_USERNAME", "redis.username", &c.Redis.Username},
+		{"HOLDFAST_REDIS_PASSWORD", "redis.password", &c.Redis.Password},
+		{"HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &c.Redis.PasswordFile},
+		{"HOLDFAST_REDIS_TLS", "redis.tls.enabled", &c.Redis.TLS.Enabled},
+		{"HOLDFAST_RELEASE", "failover.release", &c.Failover.Release},
+		{"HOLDFAST_HEALTH", "health.address", &c.Health.Address},
+		{"HOLDFAST_LOG_LEVEL", "log.level", &c.Log.Level},
+	},
+		sectionVariables("HOLDFAST_SENTINEL_TLS", "sentinel.tls", &c.Sentinel.TLS),
+		sectionVariables("HOLDFAST_REDIS_TLS", "redis.tls", &c.Redis.TLS))
+}
+
+// listenerVariables lists the variables for l, the only listener.
+func listenerVariables(l *Listener) []variable {
+	return append([]variable{
+		{"HOLDFAST_LISTEN", "listeners[0].address", &l.Address},
+		{"HOLDFAST_MASTER", "listeners[0].master", &l.Master},
+		{"HOLDFAST_TRUST", "listeners[0].trust", &l.Trust},
+		{"HOLDFAST_ANNOUNCE", "listeners[0].announce", &l.Announce},
+		{"HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password},
+		{"HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile},
+	}, sectionVariables("HOLDFAST_LISTEN_TLS", "listeners[0].tls", &l.TLS)...)
+}
+
+// sectionVariables returns a variable for each key of a section.
+func sectionVariables(prefix, key string, section any) (variables []variable) {
+	names, fields := yamlFields(reflect.ValueOf(section).Elem())
+	for _, name := range names {
+		variables = append(variables, variable{prefix + "_" + strings.ToUpper(name), key + "." + name, fields[name].Addr().Interface()})
+	}
+	return variables
+}
 
 // applyEnvironment fills the keys that the file leaves unset from environment variables. Setting a
 // key in both places is an error, so there is no precedence to remember. An empty variable counts
 // as unset, because that is how Compose files and Helm charts omit one.
-//
-// Variables are looked up by name and never enumerated: for a Service named holdfast, Kubernetes
-// sets HOLDFAST_PORT and other unrelated variables.
 func (ld *loader) applyEnvironment() {
-	e := environment{ld}
-	if value, ok := e.lookup("HOLDFAST_SENTINELS", "sentinel.addresses"); ok {
-		for address := range strings.SplitSeq(value, ",") {
-			ld.Sentinel.Addresses = append(ld.Sentinel.Addresses, strings.TrimSpace(address))
+	ld.applyVariables(ld.globalVariables())
+
+	// The variables of a listener cannot be combined with listeners in the file, because it would be
+	// unclear which listener they refer to.
+	var set []string
+	for _, v := range listenerVariables(&Listener{}) {
+		if ld.getenv(v.name) != "" {
+			set = append(set, v.name)
 		}
 	}
-	setFromEnv(e, "HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &ld.Sentinel.Username)
-	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &ld.Sentinel.Password)
-	setFromEnv(e, "HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &ld.Sentinel.PasswordFile)
-	setFromEnv(e, "HOLDFAST_REDIS_USERNAME", "redis.username", &ld.Redis.Username)
-	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD", "redis.password", &ld.Redis.Password)
-	setFromEnv(e, "HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &ld.Redis.PasswordFile)
-	setFromEnv(e, "HOLDFAST_RELEASE", "failover.release", &ld.Failover.Release)
-	setFromEnv(e, "HOLDFAST_HEALTH", "health.address", &ld.Health.Address)
-	setFromEnv(e, "HOLDFAST_LOG_LEVEL", "log.level", &ld.Log.Level)
-	e.applyListener()
+	switch names := strings.Join(set, ", "); {
+	case names == "":
+	case ld.origin["listeners"] != "":
+		ld.errorf("listeners", "is set both in the file and by %s; remove one", names)
+	default:
+		ld.addDefaultListener(names)
+		ld.applyVariables(listenerVariables(&ld.Listeners[0]))
+	}
 }
 
-// warnEmptyVariables warns if a listener configured through the environment has no password because
-// its password variable is empty. Compose sets a variable to the empty string when it cannot
-// substitute it.
+func (ld *loader) applyVariables(variables []variable) {
+	for _, v := range variables {
+		switch value, origin := ld.getenv(v.name), ld.origin[v.key]; {
+		case value == "":
+		case strings.HasPrefix(origin, "HOLDFAST_"):
+			ld.errorf(v.key, "is also set by %s; remove one", v.name)
+		case origin != "":
+			ld.errorf(v.key, "is set both in the file and by %s; remove one", v.name)
+		default:
+			ld.setFromText(v.key, v.name, value, v.field)
+		}
+	}
+}
+
+// setFromText sets a key from a variable or flag, which accept the same forms as the file.
+func (ld *loader) setFromText(key, origin, text string, field any) {
+	ld.noExpand = true
+	ld.decode(key, origin, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}, reflect.ValueOf(field).Elem())
+	ld.noExpand = false
+}
+
+// addDefaultListener adds the listener of a configuration that has none in its file.
+func (ld *loader) addDefaultListener(origin string) {
+	l := DefaultListener()
+	l.Address = "0.0.0.0:6379" // a container's loopback address is unreachable from outside
+	ld.Listeners, ld.origin["listeners"], ld.hasDefaultListener = []Listener{l}, origin, true
+}
+
+// warnEmptyVariables warns if the default listener has no password because its password variable is
+// empty. Compose sets a variable to the empty string when it cannot substitute it.
 func (ld *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
-	if ld.origin["listeners[0].master"] != "HOLDFAST_MASTER" || ld.Listeners[0].Password != "" {
+	if !ld.hasDefaultListener || ld.Listeners[0].Password != "" {
 		return
 	}
 	for _, name := range []string{"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE"} {
@@ -42,64 +120,4 @@ func (ld *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
 			ld.warnings = append(ld.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
 		}
 	}
-}
-
-type environment struct{ *loader }
-
-// lookup returns the value of the variable name, which sets key. It reports an error if the file
-// also sets key.
-func (e environment) lookup(name, key string) (string, bool) {
-	value := e.getenv(name)
-	if value == "" {
-		return "", false
-	}
-	if e.origin[key] != "" {
-		e.errorf(key, "is set both in the file and by %s; remove one", name)
-		return "", false
-	}
-	e.origin[key] = name
-	return value, true
-}
-
-func setFromEnv[T ~string](e environment, name, key string, field *T) {
-	if value, ok := e.lookup(name, key); ok {
-		*field = T(value)
-	}
-}
-
-// applyListener configures a single listener from the environment. The variables cannot be combined
-// with listeners in the file, because it would be unclear which listener they refer to.
-func (e environment) applyListener() {
-	var set []string
-	for _, name := range []string{
-		"HOLDFAST_LISTEN", "HOLDFAST_MASTER", "HOLDFAST_TRUST", "HOLDFAST_ANNOUNCE",
-		"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE",
-	} {
-		if e.getenv(name) != "" {
-			set = append(set, name)
-		}
-	}
-	if len(set) == 0 {
-		return
-	}
-	names := strings.Join(set, ", ")
-	if e.origin["listeners"] != "" {
-		e.errorf("listeners", "is set both in the file and by %s; remove one", names)
-		return
-	}
-	e.origin["listeners"] = names
-	l := DefaultListener()
-	l.Address = "0.0.0.0:6379" // a container's loopback address is unreachable from outside
-	setFromEnv(e, "HOLDFAST_LISTEN", "listeners[0].address", &l.Address)
-	setFromEnv(e, "HOLDFAST_MASTER", "listeners[0].master", &l.Master)
-	setFromEnv(e, "HOLDFAST_ANNOUNCE", "listeners[0].announce", &l.Announce)
-	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password)
-	setFromEnv(e, "HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile)
-	if value, ok := e.lookup("HOLDFAST_TRUST", "listeners[0].trust"); ok {
-		var err error
-		if l.Trust, err = strconv.ParseBool(value); err != nil {
-			e.errorf("listeners[0].trust", "must be true or false")
-		}
-	}
-	e.Listeners = []Listener{l}
 }

@@ -100,8 +100,8 @@ func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 		want       string
 	}{
 		{"empty configuration", "", nil,
-			`sentinel.addresses: at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
-listeners: at least one is required; add one here or set HOLDFAST_MASTER`},
+			`sentinel.addresses: at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
+listeners: at least one is required; add one here, or name the master in --master or HOLDFAST_MASTER`},
 		{"set in both file and environment", sentinels + listeners + "log:\n  level: info\n",
 			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "info", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": ":1"},
 			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS; remove one (line 2)
@@ -111,12 +111,12 @@ listeners: is set both in the file and by HOLDFAST_LISTEN, HOLDFAST_MASTER; remo
 			env{"HOLDFAST_REDIS_PASSWORD": "hunter2"},
 			`redis.password_file: cannot be combined with redis.password (HOLDFAST_REDIS_PASSWORD); remove one (line 6)`},
 		{"invalid values", "",
-			env{"HOLDFAST_SENTINELS": "s1:26379,s1", "HOLDFAST_LISTEN": "6379", "HOLDFAST_TRUST": "maybe", "HOLDFAST_RELEASE": "now", "HOLDFAST_REDIS_PASSWORD": "hunter2\n"},
+			env{"HOLDFAST_SENTINELS": "s1:26379,s1:1:2", "HOLDFAST_LISTEN": "::1:6379", "HOLDFAST_TRUST": "maybe", "HOLDFAST_RELEASE": "now", "HOLDFAST_REDIS_PASSWORD": "hunter2\n"},
 			`listeners[0].trust: must be true or false (HOLDFAST_TRUST)
-redis.password: contains a line break; a password must be a single line (HOLDFAST_REDIS_PASSWORD)
 sentinel.addresses[1]: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_SENTINELS)
+redis.password: contains a line break; a password must be a single line (HOLDFAST_REDIS_PASSWORD)
 listeners[0].address: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
-listeners[0].master: is missing; set the master name that the Sentinels monitor, here or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
+listeners[0].master: is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
 failover.release: "now" is invalid; valid values: confirmed, promoted (HOLDFAST_RELEASE)`},
 		{"missing password file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
 			`sentinel.password_file: open testdata/absent: no such file or directory (HOLDFAST_SENTINEL_PASSWORD_FILE)`},

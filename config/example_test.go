@@ -36,13 +36,13 @@ sentinel:
 listeners:
   - {address: "0.0.0.0:6379", master: mymaster}
 hold:
-  max_wait: 30
+  max_wait: 3000
 `), nil)
 	fmt.Println(err)
 	// Output:
 	// sentinel.adresses: unknown key; valid keys here: addresses, username, password, password_file, tls, poll_interval, timeout, address_map (line 3)
-	// hold.max_wait: "30" is not a duration; write a number with a unit, like 30s or 1500ms (line 7)
-	// sentinel.addresses: at least one is required, here or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically (line 2)
+	// hold.max_wait: "3000" needs a unit, because it could mean milliseconds or seconds; add ms or s (line 7)
+	// sentinel.addresses: at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically (line 2)
 }
 
 // Environment variables are enough for the common case.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"net"
@@ -56,7 +57,7 @@ func (ld *loader) checkHandover(bound []endpoint) {
 		}
 		return
 	}
-	e := ld.resolveListenAddress("handover.address", &h.Address)
+	e := ld.resolveListenAddress("handover.address", &h.Address, handoverForm)
 	ld.checkPortConflict("handover.address", h.Address, e, bound)
 	if len(ld.VIP) == 0 {
 		ld.errorf("handover.address", "requires a vip section, because clients migrate only with a virtual address")
@@ -65,7 +66,7 @@ func (ld *loader) checkHandover(bound []endpoint) {
 		ld.errorf("handover.peers", "at least one is required; list the handover.address of each node")
 	}
 	for i := range h.Peers {
-		ld.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i])
+		ld.resolveDialAddress(elementPath("handover.peers", i), &h.Peers[i], addressForm{port: cmp.Or(e.port, handoverForm.port), schemes: handoverForm.schemes})
 	}
 	if h.CAFile == "" {
 		ld.errorf("handover.ca_file", "is missing; connections between nodes require mutual TLS")

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -28,11 +27,6 @@ const (
 // it uses only the environment. The error lists all problems, one per line, each starting with the
 // path of its key.
 func Load(path string) (*Config, error) { return LoadWithFlags(path, Flags{}) }
-
-// Flags are the settings that can be given on the command line. An empty field is unset.
-type Flags struct {
-	SentinelListen string // address of an additional listener with role: sentinel
-}
 
 // LoadWithFlags is like Load, but also applies flags.
 func LoadWithFlags(path string, flags Flags) (*Config, error) {
@@ -84,17 +78,17 @@ func Parse(data []byte, getenv func(name string) string) (*Config, error) {
 
 // parse returns an error only if data cannot be decoded. Other errors are collected in the loader.
 func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, error) {
-	root, err := parseDocument(data)
+	root, text, err := readDocument(data)
 	if err != nil {
-		return nil, withHint(err, data)
+		return nil, errors.Join(lookalikeError(text), err)
 	}
 	if getenv == nil {
 		getenv = func(string) string { return "" }
 	}
 	d := &loader{
-		Config: Default(), getenv: getenv, lines: splitLines(data),
+		Config: Default(), getenv: getenv, lines: splitLines(text),
 		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
-		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool),
+		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool), bareNumbers: make(map[string]bool),
 	}
 	if root != nil {
 		findAliased(root, d.aliased)
@@ -104,10 +98,16 @@ func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, 
 		return nil, fmt.Errorf("the configuration has more than %d values after expanding YAML aliases", maxValues)
 	}
 	d.applyEnvironment()
+	d.applyFlags(flags)
+	d.applyURLMaster(d.resolveSentinelAddresses())
 	d.addSentinelEndpoint(flags.SentinelListen)
 	d.readSecrets()
 	d.check()
 	d.warnEmptyListenerPasswords()
+	d.warnSuspiciousTexts()
+	if err := lookalikeError(text); err != nil && len(d.errs) > 0 {
+		d.errs = slices.Insert(d.errs, 0, err)
+	}
 	return d, nil
 }
 
@@ -123,10 +123,14 @@ func (ld *loader) result() (*Config, error) {
 // listeners[0].mode.
 type loader struct {
 	Config
-	origin     map[string]string // key -> the line or variable that set it; unset keys are absent
+	origin     map[string]string // key -> the line, variable or flag that set it; unset keys are absent
 	hasError   map[string]bool   // keys that already have an error
 	errs       []error
 	valueCount int // number of values decoded so far
+
+	texts              []textValue     // the string fields that have been set
+	bareNumbers        map[string]bool // durations that were written without a unit
+	hasDefaultListener bool            // the listener does not come from the file
 
 	lines    [][]rune            // the file content
 	keyLines map[string]int      // key -> its line, even if it has no value
@@ -139,8 +143,12 @@ type loader struct {
 }
 
 // warn records a setting that is valid but probably unintended.
-func (ld *loader) warn(key string, line int, text string) {
-	ld.warnings = append(ld.warnings, key+": "+text+" ("+lineLabel(line)+")")
+func (ld *loader) warn(key, text string) {
+	suffix := ld.originSuffix(key)
+	if line := ld.keyLines[key]; line != 0 && ld.origin[key] == "" { // a key without a value
+		suffix = " (" + lineLabel(line) + ")"
+	}
+	ld.warnings = append(ld.warnings, key+": "+text+suffix)
 }
 
 // errorf records an error for key, along with where the key was set. Only the first error is kept,
@@ -159,13 +167,20 @@ func (ld *loader) errorf(key, format string, args ...any) {
 	ld.errs = append(ld.errs, errors.New(key+": "+text+ld.originSuffix(key)))
 }
 
-// originSuffix returns, in parentheses, the line or variable that set key or its nearest parent
-// that was set.
-func (ld *loader) originSuffix(key string) string {
+// originOf returns the line, variable or flag that set key or its nearest parent that was set.
+func (ld *loader) originOf(key string) string {
 	for k := range keyAndParents(key) {
 		if origin := ld.origin[k]; origin != "" {
-			return " (" + origin + ")"
+			return origin
 		}
+	}
+	return ""
+}
+
+// originSuffix returns the origin of key in parentheses, or "" if it has none.
+func (ld *loader) originSuffix(key string) string {
+	if origin := ld.originOf(key); origin != "" {
+		return " (" + origin + ")"
 	}
 	return ""
 }
@@ -181,57 +196,6 @@ func keyAndParents(key string) iter.Seq[string] {
 			key = key[:i]
 		}
 	}
-}
-
-// parseDocument returns the only YAML document in data, or nil if there is none.
-func parseDocument(data []byte) (*yaml.Node, error) {
-	var root, next yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	if err := decoder.Decode(&root); err == io.EOF {
-		return nil, nil
-	} else if err != nil {
-		return nil, syntaxError(err)
-	}
-	// Decode stops after one document and would silently ignore the rest.
-	if err := decoder.Decode(&next); err == nil {
-		return nil, fmt.Errorf("found a second YAML document (line %d); the configuration must be a single document", next.Line)
-	} else if err != io.EOF {
-		return nil, syntaxError(err)
-	}
-	content := root.Content[0]
-	switch {
-	case content.Kind == yaml.MappingNode:
-		return content, nil
-	case content.Kind == yaml.ScalarNode && content.ShortTag() == "!!null":
-		return nil, nil
-	}
-	return nil, fmt.Errorf("the configuration must be a YAML mapping of key: value pairs (line %d)", content.Line)
-}
-
-// syntaxError rewords a YAML parser error for operators. YAML treats an unquoted password that
-// starts with * as an alias, and the parser's error would print it.
-func syntaxError(err error) error {
-	text := strings.TrimPrefix(err.Error(), "yaml: ")
-	if strings.HasPrefix(text, "unknown anchor") {
-		text = "a value that begins with * is an alias, but no anchor has that name; if it is text, put quotes around it"
-	}
-	return errors.New("invalid YAML: " + text)
-}
-
-// withHint adds a hint to a syntax error caused by an unquoted value inside [...] or {...}. A cause
-// is only suggested if removing it changes the error.
-func withHint(err error, data []byte) error {
-	changesError := func(changed []byte) bool {
-		_, other := parseDocument(changed)
-		return other == nil || other.Error() != err.Error()
-	}
-	switch {
-	case changesError(variableRef.ReplaceAll(data, []byte("x"))):
-		return fmt.Errorf(`%w; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`, err)
-	case changesError(commentedPassword.ReplaceAll(data, []byte("${1}x"))):
-		return fmt.Errorf("%w; a password begins with #, which starts a comment in YAML; %s", err, msgQuotePassword)
-	}
-	return err
 }
 
 // readConfiguredFile is readFile for a path from the configuration. The error omits the path if it

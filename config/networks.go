@@ -64,10 +64,10 @@ func (ld *loader) checkNetworks(i int, l *Listener) {
 	}
 	checkEntries(networksKey, l.Networks)
 	checkEntries(proxyKey, l.ProxyProtocol)
-	if line := ld.keyLines[networksKey]; line != 0 && ld.origin[networksKey] == "" {
-		ld.warn(networksKey, line, "has no value, so this listener admits every client; list the networks, or remove the key")
+	if ld.keyLines[networksKey] != 0 && ld.origin[networksKey] == "" {
+		ld.warn(networksKey, "has no value, so this listener admits every client; list the networks, or remove the key")
 	}
 	if len(l.Networks) > 0 && l.ProxyProtocol.ContainsAll() {
-		ld.warn(proxyKey, ld.keyLines[proxyKey], "accepts a PROXY header from any address, so any client can claim to be in networks; list only the load balancers")
+		ld.warn(proxyKey, "accepts a PROXY header from any address, so any client can claim to be in networks; list only the load balancers")
 	}
 }

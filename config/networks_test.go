@@ -32,7 +32,7 @@ func TestNetworksAdmit(t *testing.T) {
 
 func TestInvalidNetworksAreErrors(t *testing.T) {
 	for _, key := range []string{"networks", "proxy_protocol"} {
-		for _, entry := range []string{"10.0.0.0/33", "10.0.0", "'10.0.0.1:6379'", "lb.example.com", "''", "~", "'10.0.0.1 10.0.0.2'", "[10.0.0.1]"} {
+		for _, entry := range []string{"10.0.0.0/33", "10.0.0", "'10.0.0.1:6379'", "lb.example.com", "''", "~", "10.0.0.1-10.0.0.2", "[10.0.0.1]"} {
 			_, err := parseListeners(dataListener + ", " + key + ": [10.0.0.1, " + entry + "]")
 			if err == nil || !strings.HasPrefix(err.Error(), "listeners[0]."+key+"[1]: ") || !strings.HasSuffix(err.Error(), "(line 3)") {
 				t.Errorf("%s with %s: %v", key, entry, err)

@@ -1,11 +1,8 @@
 package config
 
 import (
-	"bytes"
-	"encoding/binary"
 	"regexp"
 	"strings"
-	"unicode/utf16"
 
 	"gopkg.in/yaml.v3"
 )
@@ -18,12 +15,10 @@ var (
 	// unspacedComment matches "#Xy7", but not "# a comment" or "## a comment".
 	unspacedComment = regexp.MustCompile(`^[ \t]+#+[^#\s]`)
 	// passwordKey matches the password key up to and including its colon.
-	passwordKey = regexp.MustCompile(`^["']?password["']?[ \t]*:`)
+	passwordKey = regexp.MustCompile(`(?i)^["']?password["']?[ \t]*:`)
 	// commentedPassword matches a password key followed by an unspaced comment. It is used on files
 	// that fail to parse.
-	commentedPassword = regexp.MustCompile(`(password["']?[ \t]*:[ \t]+)#[^\s,}]+`)
-	// lineBreak matches the line breaks that yaml.v3 recognizes.
-	lineBreak = regexp.MustCompile("\r\n|[\r\n\u0085\u2028\u2029]")
+	commentedPassword = regexp.MustCompile(`(?i)(password["']?[ \t]*:[ \t]+)#[^\s,}]+`)
 )
 
 const msgQuotePassword = "put quotes around the password"
@@ -31,10 +26,7 @@ const msgQuotePassword = "put quotes around the password"
 // decodePassword sets password from n, the value of the key name.
 func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secret) {
 	original := n
-	if n.Kind == yaml.AliasNode {
-		n = n.Alias
-	}
-	if isNull(n) {
+	if n = resolveAlias(n); isNull(n) {
 		rest := ld.textAt(name)
 		switch rest = rest[len(passwordKey.FindString(rest)):]; {
 		case n.Value == "" && unspacedComment.MatchString(rest):
@@ -55,9 +47,9 @@ func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secre
 	case text != "" && variableRef.FindString(text) == text:
 		text, _ = ld.expandedText(key, n)
 	case strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}"):
-		ld.warn(key, name.Line, "is used literally; only a password of the form ${NAME} is read from the environment")
+		ld.warn(key, "is used literally; only a password of the form ${NAME} is read from the environment")
 	case text == redacted:
-		ld.warn(key, name.Line, "is the placeholder that check --print writes; replace it with the password")
+		ld.warn(key, "is the placeholder that check --print writes; replace it with the password")
 	case original == n:
 		ld.warnDroppedText(key, n)
 	}
@@ -73,11 +65,11 @@ func (ld *loader) warnDroppedText(key string, n *yaml.Node) {
 	source := ld.textAt(n)
 	switch rest, plain := strings.CutPrefix(source, n.Value); {
 	case n.Anchor != "" && !ld.aliased[n]:
-		ld.warn(key, n.Line, "begins with &, so YAML drops its first word; "+msgQuotePassword)
+		ld.warn(key, "begins with &, so YAML drops its first word; "+msgQuotePassword)
 	case strings.HasPrefix(source, "! "):
-		ld.warn(key, n.Line, "begins with !, which YAML drops; "+msgQuotePassword)
+		ld.warn(key, "begins with !, which YAML drops; "+msgQuotePassword)
 	case plain && unspacedComment.MatchString(rest):
-		ld.warn(key, n.Line, "ends before the #, which starts a comment in YAML; "+msgQuotePassword)
+		ld.warn(key, "ends before the #, which starts a comment in YAML; "+msgQuotePassword)
 	}
 }
 
@@ -101,7 +93,7 @@ func (ld *loader) warnEmptyListenerPasswords() {
 	for i, l := range ld.Listeners {
 		for _, name := range []string{"password", "password_file"} {
 			if key := listenerKey(i, name); ld.keyLines[key] != 0 && l.Password == "" {
-				ld.warn(key, ld.keyLines[key], "has no value, so this listener has no password of its own; set one, or remove the key")
+				ld.warn(key, "has no value, so this listener has no password of its own; set one, or remove the key")
 			}
 		}
 	}
@@ -121,20 +113,9 @@ func (ld *loader) textAt(n *yaml.Node) string {
 	return string(line[:min(len(line), len(n.Value)+maxLookahead)])
 }
 
-// splitLines splits a file into lines as yaml.v3 does: it supports UTF-16 and counts columns in
-// runes.
-func splitLines(data []byte) (lines [][]rune) {
-	text := string(data)
-	for bom, order := range map[string]binary.ByteOrder{"\xff\xfe": binary.LittleEndian, "\xfe\xff": binary.BigEndian} {
-		if bytes.HasPrefix(data, []byte(bom)) {
-			units := make([]uint16, len(data)/2)
-			for i := range units {
-				units[i] = order.Uint16(data[2*i:])
-			}
-			text = string(utf16.Decode(units))
-		}
-	}
-	for _, line := range lineBreak.Split(strings.TrimPrefix(text, "\ufeff"), -1) {
+// splitLines splits text into lines of runes, in which yaml.v3 counts columns.
+func splitLines(text string) (lines [][]rune) {
+	for _, line := range lineBreak.Split(text, -1) {
 		lines = append(lines, []rune(line))
 	}
 	return lines

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"fmt"
 	"net/netip"
 	"strings"
@@ -36,7 +37,8 @@ func (l Lag) String() string {
 // MarshalText implements encoding.TextMarshaler using String.
 func (l Lag) MarshalText() ([]byte, error) { return []byte(l.String()), nil }
 
-// UnmarshalText parses a size, a duration, or one of each separated by a comma.
+// UnmarshalText parses a size, a duration, or one of each separated by a comma. A number without a
+// unit means bytes, and 1m means a minute.
 func (l *Lag) UnmarshalText(text []byte) error {
 	*l = Lag{}
 	for part := range strings.SplitSeq(string(text), ",") {
@@ -44,7 +46,7 @@ func (l *Lag) UnmarshalText(text []byte) error {
 		var size Size
 		var span Duration
 		switch {
-		case l.Bytes == 0 && size.UnmarshalText(part) == nil:
+		case l.Bytes == 0 && !bytes.HasSuffix(part, []byte("m")) && size.UnmarshalText(part) == nil:
 			l.Bytes = size
 		case l.Time == 0 && span.UnmarshalText(part) == nil && span != Auto:
 			if l.Time = span; time.Duration(span) < minLagTime {
@@ -55,6 +57,13 @@ func (l *Lag) UnmarshalText(text []byte) error {
 		}
 	}
 	return nil
+}
+
+// warnBareLag warns about a small limit without a unit, because the lag settings of Redis are times.
+func (ld *loader) warnBareLag(key, text string, l Lag) {
+	if isNumber(text) && 0 < l.Bytes && l.Bytes < 100_000 {
+		ld.warn(key, fmt.Sprintf("%[1]d has no unit and means %[1]d bytes, so replicas are rarely used; write %[1]ds for seconds, or %[1]dB", l.Bytes))
+	}
 }
 
 // AddressPattern matches nodes by IP address and port, by IP address alone, or by network.

@@ -9,7 +9,7 @@ func TestReplicasParsesAndFormats(t *testing.T) {
 			t.Errorf("UnmarshalText(%s) = %d, error %v", text, r, err)
 		}
 	}
-	for _, text := range []string{"", "0", "-1", "101", "one", "ALL", "1.0"} {
+	for _, text := range []string{"", "-1", "101", "one", "ALLE", "1.0"} {
 		if new(Replicas).UnmarshalText([]byte(text)) == nil {
 			t.Errorf("UnmarshalText(%q) succeeded, want an error", text)
 		}

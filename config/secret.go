@@ -3,7 +3,9 @@ package config
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
+	"unicode/utf8"
 )
 
 // Secret is a password that prints as "***" in fmt, JSON and YAML output. Use string(s) to get the
@@ -44,7 +46,7 @@ func (c *Config) forEachPassword(visit func(prefix string, password *Secret, fil
 	}
 }
 
-// readSecret sets password from file, if file is not empty. Trailing line breaks in a file are
+// readSecret sets password from file, if file is not empty. Blank lines in a file are
 // stripped, because editors add them. Any other line break is an error: it comes from a YAML block
 // scalar, from echo or from the wrong file, and no client would send it.
 func (ld *loader) readSecret(prefix string, password *Secret, file string) {
@@ -61,15 +63,24 @@ func (ld *loader) readSecret(prefix string, password *Secret, file string) {
 			return
 		}
 		if *password == "" {
-			ld.errorf(key, "%s is empty", file)
+			ld.errorf(key, "%s is empty; write the password into it, or remove the key", file)
 		}
 	}
 	if strings.ContainsAny(string(*password), "\r\n") {
 		ld.errorf(key, "contains a line break; a password must be a single line")
 	}
+	if problem := strayCharacters(string(*password)); problem != "" {
+		ld.warn(key, "the password "+problem)
+	}
+	if file != "" && !utf8.ValidString(string(*password)) {
+		ld.warn(key, "is not in UTF-8, so other programs may send other bytes for this password; save the file as UTF-8 unless the password is binary")
+	}
 }
+
+// blankLines matches the empty lines before and after a password, and its own line break.
+var blankLines = regexp.MustCompile(`^\s*[\r\n]|[\r\n]\s*$`)
 
 func readPassword(file string) (Secret, error) {
 	data, err := readConfiguredFile(file, maxSecretSize)
-	return Secret(strings.TrimRight(string(data), "\r\n")), err
+	return Secret(blankLines.ReplaceAllString(decodeText(data), "")), err
 }

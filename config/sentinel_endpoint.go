@@ -26,14 +26,14 @@ func (c *Config) NamedBy(i int) (master int, replicas, sentinels []int) {
 
 // checkAnnounced expands and validates the announce keys, and returns their addresses by listener.
 // A listener without a valid one has the zero endpoint.
-func (ld *loader) checkAnnounced() []endpoint {
+func (ld *loader) checkAnnounced(bound []endpoint) []endpoint {
 	announced := make([]endpoint, len(ld.Listeners))
 	for i := range ld.Listeners {
 		l, key := &ld.Listeners[i], listenerKey(i, "announce")
 		if l.Announce == "" {
 			continue
 		}
-		e, ok := ld.resolveDialAddress(key, &l.Announce)
+		e, ok := ld.resolveDialAddress(key, &l.Announce, addressForm{port: bound[i].port, schemes: redisSchemes})
 		if !ok {
 			continue
 		}
@@ -52,7 +52,7 @@ func (ld *loader) checkAnnounced() []endpoint {
 // checkSentinelEndpoints checks the listeners with role: sentinel against the other listeners and
 // the real Sentinels. bound contains the addresses of all listeners.
 func (ld *loader) checkSentinelEndpoints(bound []endpoint) {
-	announced := ld.checkAnnounced()
+	announced := ld.checkAnnounced(bound)
 	for i, l := range ld.Listeners {
 		if l.Role != RoleSentinel || l.Master == "" {
 			continue
@@ -69,8 +69,7 @@ func (ld *loader) checkSentinelEndpoints(bound []endpoint) {
 		}
 		for _, j := range append([]int{master}, replicas...) {
 			if !bound[i].isLoopback() && bound[j].isLoopback() && ld.Listeners[j].Announce == "" {
-				key := listenerKey(j, "address")
-				ld.warnings = append(ld.warnings, key+": is a loopback address, but the Sentinel endpoint "+l.Address+" gives it to clients on other machines; change it, or set announce"+ld.originSuffix(key))
+				ld.warn(listenerKey(j, "address"), "is a loopback address, but the Sentinel endpoint "+l.Address+" gives it to clients on other machines; change it, or set announce")
 			}
 		}
 	}

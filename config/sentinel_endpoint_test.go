@@ -24,7 +24,7 @@ func TestSentinelEndpointErrors(t *testing.T) {
 		"listeners[0].role: sentinel needs a listener to name as the master":      {sentinelListener},
 		"listeners[1].role: sentinel needs a listener to name as the master":      {dataListener + ", role: replica", sentinelListener},
 		"listeners[1].role: sentinel needs a listener to name as the master; add": {"address: ':6379', master: other", sentinelListener},
-		"listeners[0].announce: must be host:port":                                {dataListener + ", announce: redis.example.com"},
+		"listeners[0].announce: must be host:port":                                {dataListener + ", announce: '::1:6379'"},
 		`listeners[0].announce: ":6379" has no host`:                              {dataListener + ", announce: ':6379'"},
 		`listeners[0].announce: "redis:0" has an invalid port`:                    {dataListener + ", announce: 'redis:0'"},
 		`listeners[0].announce: "0.0.0.0:6379" is a wildcard address`:             {dataListener + ", announce: '0.0.0.0:6379'"},
@@ -122,7 +122,7 @@ func TestSentinelEndpointWithoutFile(t *testing.T) {
 			t.Errorf("flag %q:\n%v", flag, cfg)
 		}
 	}
-	if _, err := LoadWithFlags("", Flags{SentinelListen: ":6379"}); err == nil || !strings.HasSuffix(err.Error(), `conflicts with listeners[0].address, "0.0.0.0:6379" (--sentinel-listen)`) {
+	if _, err := LoadWithFlags("", Flags{SentinelListen: "6379"}); err == nil || !strings.HasSuffix(err.Error(), `conflicts with listeners[0].address, "0.0.0.0:6379"; use another port (--sentinel-listen)`) {
 		t.Errorf("a conflicting port: %v", err)
 	}
 }

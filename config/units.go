@@ -1,9 +1,11 @@
 package config
 
 import (
-	"errors"
 	"fmt"
 	"math"
+	"math/big"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -33,17 +35,82 @@ func (d Duration) String() string {
 // MarshalText implements encoding.TextMarshaler using String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// UnmarshalText parses "auto" or a number with a unit. 0 needs no unit.
-func (d *Duration) UnmarshalText(text []byte) error {
-	if string(text) == "auto" {
+// UnmarshalText parses "auto", or numbers with units such as 1500ms, "30 s" or 1d12h. A number
+// without a unit means seconds, unless it is so large that it could mean milliseconds.
+func (d *Duration) UnmarshalText(text []byte) error { return d.parse(string(text), Auto.bareLimit()) }
+
+// bareLimit returns the smallest number that needs a unit, for a key whose default is d.
+func (d Duration) bareLimit() float64 {
+	if d <= 0 {
+		return 500
+	}
+	return min(100*time.Duration(d).Seconds(), 10000)
+}
+
+var durationUnits = map[time.Duration][]string{
+	time.Microsecond:   {"us", "µs", "usec"},
+	time.Millisecond:   {"ms", "msec", "msecs", "millis", "millisecond", "milliseconds"},
+	time.Second:        {"s", "sec", "secs", "second", "seconds"},
+	time.Minute:        {"m", "min", "mins", "minute", "minutes"},
+	time.Hour:          {"h", "hr", "hrs", "hour", "hours"},
+	24 * time.Hour:     {"d", "day", "days"},
+	7 * 24 * time.Hour: {"w", "week", "weeks"},
+}
+
+// quantity matches a number and its unit at the start of a text.
+var quantity = regexp.MustCompile(`^(` + numberPattern + `)[\s\p{Z}]*(\pL*)[\s\p{Z}]*`)
+
+func (d *Duration) parse(text string, bareLimit float64) error {
+	rest := strings.ToLower(text)
+	if rest == "auto" {
 		*d = Auto
 		return nil
 	}
-	v, err := time.ParseDuration(string(text))
-	if err != nil {
-		return fmt.Errorf("%q is not a duration; write a number with a unit, like 30s or 1500ms", text)
+	if v, err := time.ParseDuration(rest); err == nil {
+		*d = Duration(v)
+		return nil
 	}
-	*d = Duration(v)
+	if n, ok := parseNumber(rest); ok {
+		if seconds, _ := n.Float64(); seconds >= bareLimit {
+			return fmt.Errorf("%q needs a unit, because it could mean milliseconds or seconds; add ms or s", text)
+		}
+		rest += "s"
+	}
+	total := new(big.Rat)
+	for first := true; first || rest != ""; first = false {
+		n, name, ok := cutQuantity(&rest)
+		var unit time.Duration
+		for u, names := range durationUnits {
+			if slices.Contains(names, name) {
+				unit = u
+			}
+		}
+		if !ok || unit == 0 {
+			return fmt.Errorf("%q is not a duration; write a number with a unit, like 30s or 1500ms", text)
+		}
+		total.Add(total, n.Mul(n, big.NewRat(int64(unit), 1)))
+	}
+	return setRounded(d, total, text)
+}
+
+// cutQuantity removes a number and its unit from the start of text.
+func cutQuantity(text *string) (n *big.Rat, unit string, ok bool) {
+	m := quantity.FindStringSubmatch(*text)
+	if m == nil {
+		return nil, "", false
+	}
+	*text = (*text)[len(m[0]):]
+	n, ok = parseNumber(m[1])
+	return n, m[2], ok
+}
+
+// setRounded sets v to n, rounded down. text is what n was parsed from.
+func setRounded[T ~int64](v *T, n *big.Rat, text string) error {
+	rounded := new(big.Int).Quo(n.Num(), n.Denom())
+	if !rounded.IsInt64() {
+		return fmt.Errorf("%q is too large; write a smaller value", text)
+	}
+	*v = T(rounded.Int64())
 	return nil
 }
 
@@ -74,8 +141,8 @@ func (r Replicas) MarshalText() ([]byte, error) { return []byte(r.String()), nil
 
 // UnmarshalText parses master, all or a number from 1 to 100.
 func (r *Replicas) UnmarshalText(text []byte) error {
-	switch string(text) {
-	case "master":
+	switch word, _ := matchWord(string(text), "master", "none", "0", "all"); word {
+	case "master", "none", "0":
 		*r = AckMaster
 		return nil
 	case "all":
@@ -93,12 +160,13 @@ func (r *Replicas) UnmarshalText(text []byte) error {
 // Size is a number of bytes written as 64KiB or 1MB.
 type Size int64
 
-// sizeUnits is sorted largest first, so that String finds the shortest form. The Redis forms 1mb
-// (1048576 bytes) and 1m (1000000 bytes) are not supported, because they are easy to confuse.
-var sizeUnits = []struct {
+type namedSize struct {
 	name  string
 	bytes Size
-}{
+}
+
+// sizeUnits is sorted largest first, so that String finds the shortest form.
+var sizeUnits = []namedSize{
 	{"TiB", 1 << 40}, {"TB", 1e12},
 	{"GiB", 1 << 30}, {"GB", 1e9},
 	{"MiB", 1 << 20}, {"MB", 1e6},
@@ -119,21 +187,35 @@ func (s Size) String() string {
 // MarshalText implements encoding.TextMarshaler using String.
 func (s Size) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
-// UnmarshalText parses an integer with an optional unit. KB, MB, GB and TB are powers of 1000; KiB,
-// MiB, GiB and TiB are powers of 1024.
+// UnmarshalText parses a number with an optional unit. As in redis.conf and Kubernetes, k, m, g and
+// t are powers of 1000, and kb, Ki and KiB and the like are powers of 1024, in any letter case.
+// The exceptions are kB, KB, MB, GB and TB, which are powers of 1000 as in SI.
 func (s *Size) UnmarshalText(text []byte) error {
-	digits := strings.TrimRight(string(text), "BKMGTki ")
-	name := strings.TrimSpace(string(text[len(digits):]))
-	n, err := strconv.ParseUint(digits, 10, 64)
-	for _, u := range sizeUnits {
-		if u.name != name || err != nil && !errors.Is(err, strconv.ErrRange) {
-			continue
-		}
-		if n > uint64(math.MaxInt64/u.bytes) {
-			return fmt.Errorf("%q is too large", text)
-		}
-		*s = Size(n) * u.bytes
-		return nil
+	rest := string(text)
+	n, name, ok := cutQuantity(&rest)
+	unit := sizeUnit(name)
+	if !ok || rest != "" || unit == 0 || unit == 1 && !n.IsInt() {
+		return fmt.Errorf("%q is not a size; write a number without thousands separators and a unit, like 256mb, 256Mi or 1.5GiB", text)
 	}
-	return fmt.Errorf("%q is not a size; write a number of bytes, or use KB, MB, GB (powers of 1000) or KiB, MiB, GiB (powers of 1024)", text)
+	return setRounded(s, n.Mul(n, big.NewRat(int64(unit), 1)), string(text))
+}
+
+// sizeUnit returns the number of bytes in a unit, or 0 if it is unknown.
+func sizeUnit(name string) Size {
+	lower := strings.ToLower(name)
+	if lower == "b" || lower == "byte" || lower == "bytes" {
+		return 1
+	}
+	if name != "" && !slices.ContainsFunc(sizeUnits, func(u namedSize) bool { return u.name == name }) {
+		switch prefix := strings.ToUpper(name[:1]); lower[1:] {
+		case "":
+			name = prefix + "B"
+		case "b", "i", "ib":
+			name = prefix + "iB"
+		}
+	}
+	if i := slices.IndexFunc(sizeUnits, func(u namedSize) bool { return u.name == name }); i >= 0 {
+		return sizeUnits[i].bytes
+	}
+	return 0
 }

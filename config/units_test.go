@@ -31,7 +31,7 @@ func TestDurationParsesAndFormats(t *testing.T) {
 			t.Errorf("UnmarshalText(%s) = %v, error %v", want.formatted, time.Duration(reparsed), err)
 		}
 	}
-	for _, text := range []string{"", "30", "s", "1 s", "1d", "1e3s", "9999999h"} {
+	for _, text := range []string{"", "500", "s", "1 x", "1,5s", "1s1", "-1", "9999999h", "1e99s"} {
 		if d := Duration(7); d.UnmarshalText([]byte(text)) == nil || d != 7 {
 			t.Errorf("UnmarshalText(%q) = %v, want an error and no change", text, d)
 		}
@@ -66,7 +66,7 @@ func TestSizeParsesAndFormats(t *testing.T) {
 			t.Errorf("UnmarshalText(%s) = %d, error %v", want.formatted, int64(reparsed), err)
 		}
 	}
-	for _, text := range []string{"", "KiB", "1.5MiB", "-1", "+1", "1mb", "1m", "1K", "1iB", "1 K iB", "KiB1", "0x10", "8388608TiB", "9223372036854775808", "99999999999999999999KB"} {
+	for _, text := range []string{"", "KiB", "1.5", "1,5GiB", "1.000MB", "-1", "+1", "1x", "1µ", "1mbit", "1iB", "1 K iB", "KiB1", "0x10", "8388608TiB", "9223372036854775808", "99999999999999999999KB"} {
 		if s := Size(7); s.UnmarshalText([]byte(text)) == nil || s != 7 {
 			t.Errorf("UnmarshalText(%q) = %v, want an error and no change", text, s)
 		}

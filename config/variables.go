@@ -37,27 +37,20 @@ func (ld *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 		ld.errorf(key, "the environment variable %s is not set, or is empty", unset[0])
 	case len(unset) > 1:
 		ld.errorf(key, "the environment variables %s are not set, or are empty", strings.Join(unset, ", "))
-	case text != raw:
-		// The variable may contain a secret that was meant for another key.
-		ld.redactors[key] = strings.NewReplacer(
-			strconv.Quote(text), "the value of "+strconv.Quote(raw),
-			"open "+text+":", "open "+raw+":")
+	default:
+		ld.redactExpansion(key, raw, text)
 	}
 	ld.hasUnsetVariable = ld.hasUnsetVariable || len(unset) > 0
 	return text, true
 }
 
-// expandedScalar returns the node to decode a number or boolean from: n itself, or a node with its
-// expanded text, treated as unquoted. Quotes are ignored because a reference inside [...] or {...}
-// requires them.
-func (ld *loader) expandedScalar(key string, n *yaml.Node) *yaml.Node {
-	if n.Kind != yaml.ScalarNode || !variableRef.MatchString(n.Value) {
-		return n
+// redactExpansion hides text in the errors of key, if it comes from a variable in raw. The variable
+// may contain a secret that was meant for another key.
+func (ld *loader) redactExpansion(key, raw, text string) {
+	if variableRef.MatchString(raw) {
+		ld.redactors[key] = strings.NewReplacer(
+			strconv.Quote(text), "the value of "+strconv.Quote(raw),
+			strconv.Quote(trimValue(text)), "the value of "+strconv.Quote(raw),
+			"open "+text+":", "open "+raw+":")
 	}
-	text, _ := ld.expandedText(key, n)
-	expanded := &yaml.Node{Kind: yaml.ScalarNode, Value: text}
-	if expanded.ShortTag() == "!!null" {
-		expanded.Tag = "!!str" // a null would be decoded without an error
-	}
-	return expanded
 }

@@ -75,15 +75,15 @@ func TestVariableErrorsAreReportedWithoutValues(t *testing.T) {
 		"hold:\n  max_wait: ${ABSENT}":                 "hold.max_wait: " + unset + " (line 4)",
 		"redis:\n  password_file: /${ABSENT}":          "redis.password_file: " + unset + " (line 4)",
 		"health:\n  address: ${A}:${B}":                "health.address: the environment variables A, B are not set, or are empty (line 4)",
-		"limits:\n  loops: ${NULL}":                    "limits.loops: must be a whole number (line 4)",
+		"limits:\n  loops: ${NULL}":                    "limits.loops: must be a whole number, without a unit or separators (line 4)",
 		"failover:\n  require_quorum: ${NULL}":         "failover.require_quorum: must be true or false (line 4)",
 		"redis:\n  password: ${LINES}":                 "redis.password: contains a line break; a password must be a single line (line 4)",
 		"log:\n  level: ${SECRET}":                     `log.level: the value of "${SECRET}" is invalid; valid values: debug, info, warn, error (line 4)`,
 		"drain:\n  timeout: ${SECRET}":                 `drain.timeout: the value of "${SECRET}" is not a duration; write a number with a unit, like 30s or 1500ms (line 4)`,
 		"redis:\n  password_file: ${SECRET}":           "redis.password_file: open ${SECRET}: no such file or directory (line 4)",
-		"redis: {password: ${SECRET}}":                 `invalid YAML: line 2: did not find expected ',' or '}'; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`,
-		"handover:\n  peers: [${A}:1]":                 `invalid YAML: line 3: did not find expected ',' or ']'; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`,
-		"log:\n  level: ${A}\nhandover: [":             "invalid YAML: line 5: did not find expected node content",
+		"redis: {password: ${SECRET}}":                 `invalid YAML: line 3: did not find expected ',' or '}'; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`,
+		"handover:\n  peers: [${A}:1]":                 `invalid YAML: line 4: did not find expected ',' or ']'; inside [...] or {...}, put quotes around a value with a variable: "${NAME}"`,
+		"log:\n  level: ${A}\nhandover: [":             "invalid YAML: line 5: did not find expected node content; check the brackets and commas, and put quotes around values with special characters",
 	} {
 		_, err := parseWithVariables(minimalConfig+text, map[string]string{"SECRET": "/hunter2", "NULL": "null", "LINES": "hunter2\nb: c"})
 		if err == nil || err.Error() != want {

@@ -96,7 +96,7 @@ func (ld *loader) checkVIP(i int, v *VIP) {
 	}
 	checkRange(ld, vipKey(i, "router_id"), v.RouterID, 1, 255)
 	checkRange(ld, vipKey(i, "priority"), v.Priority, 1, 255)
-	checkOneOf(ld, vipKey(i, "checksum"), v.Checksum, ChecksumPseudo, ChecksumPlain)
+	checkOneOf(ld, vipKey(i, "checksum"), &v.Checksum, ChecksumPseudo, ChecksumPlain)
 	checkNotify := func(name string, c Command) {
 		if len(c) > 0 && c[0] == "" {
 			ld.errorf(vipKey(i, name), "must begin with the program to run")
@@ -151,13 +151,13 @@ func (ld *loader) checkVIPAddresses(i int, v *VIP) {
 		case !a.IsValid():
 			ld.errorf(path, "is missing; write an IP address")
 		case !isUnicast(a):
-			ld.errorf(path, "%v is not a usable unicast address", a)
+			ld.errorf(path, "%v is not a usable unicast address; write an address in the interface's network", a)
 		case a.Is4() != v.Addresses[0].Is4():
 			ld.errorf(path, "%v is not in the same address family as %v; IPv4 and IPv6 need separate instances", a, v.Addresses[0])
 		case a.Is6() && v.Version == 2:
 			ld.errorf(path, "%v is IPv6, which needs version: 3", a)
 		case first < n:
-			ld.errorf(path, "%v is a duplicate of %s", a, elementPath(key, first))
+			ld.errorf(path, "%v is a duplicate of %s; remove one", a, elementPath(key, first))
 		}
 	}
 }
@@ -173,7 +173,7 @@ func (ld *loader) checkVIPPeers(i int, v *VIP) {
 	for n, a := range v.Peers {
 		key := vipKey(i, "peers")
 		if first := slices.Index(v.Peers, a); first < n && a.IsValid() {
-			ld.errorf(elementPath(key, n), "%v is a duplicate of %s", a, elementPath(key, first))
+			ld.errorf(elementPath(key, n), "%v is a duplicate of %s; remove one", a, elementPath(key, first))
 		} else {
 			ld.checkAdvertSource(elementPath(key, n), v, a)
 		}
@@ -194,7 +194,7 @@ func (ld *loader) checkAdvertSource(key string, v *VIP, a netip.Addr) {
 	case !a.IsValid():
 		ld.errorf(key, "is missing; write an IP address")
 	case !isUnicast(a):
-		ld.errorf(key, "%v is not a usable unicast address", a)
+		ld.errorf(key, "%v is not a usable unicast address; write an address in the interface's network", a)
 	case slices.Contains(v.Addresses, a):
 		ld.errorf(key, "%v is one of the virtual addresses; write the node's own address", a)
 	case len(v.Addresses) > 0 && a.Is4() != v.Addresses[0].Is4():
@@ -217,21 +217,21 @@ func (ld *loader) checkElection(i int, v *VIP) {
 			ld.errorf(delayPath, "cannot be set with priority 255, which always takes the addresses at startup; use a priority of 254 or less")
 		}
 		if v.PreferLocalMaster > 0 {
-			ld.errorf(localPath, "cannot be set with priority 255, which is the maximum")
+			ld.errorf(localPath, "cannot be set with priority 255, which is the maximum; use a lower priority")
 		}
 		return
 	}
 	if v.Priority+v.PreferLocalMaster >= ownerPriority {
-		ld.errorf(localPath, "%d plus priority %d exceeds the maximum of 254", v.PreferLocalMaster, v.Priority)
+		ld.errorf(localPath, "%d plus priority %d exceeds the maximum of 254; lower one", v.PreferLocalMaster, v.Priority)
 	}
 	if v.Preempt {
 		return
 	}
 	if v.PreemptDelay > 0 {
-		ld.errorf(delayPath, "has no effect with preempt: false")
+		ld.errorf(delayPath, "has no effect with preempt: false; remove one")
 	}
 	if v.PreferLocalMaster > 0 {
-		ld.errorf(localPath, "has no effect with preempt: false, because the addresses then stay with their owner")
+		ld.errorf(localPath, "has no effect with preempt: false, because the addresses then stay with their owner; remove one")
 	}
 }
 
@@ -239,18 +239,18 @@ func (ld *loader) checkElection(i int, v *VIP) {
 // the same interface and IP family.
 func (ld *loader) checkVIPConflict(i int, v *VIP, j int, earlier *VIP) {
 	if v.Name == earlier.Name {
-		ld.errorf(vipKey(i, "name"), "%q is already the name of %s", v.Name, elementPath("vip", j))
+		ld.errorf(vipKey(i, "name"), "%q is already the name of %s; choose another", v.Name, elementPath("vip", j))
 	}
 	for n, a := range v.Addresses {
 		if slices.Contains(earlier.Addresses, a) {
-			ld.errorf(elementPath(vipKey(i, "addresses"), n), "%v is already in %s", a, vipKey(j, "addresses"))
+			ld.errorf(elementPath(vipKey(i, "addresses"), n), "%v is already in %s; remove one", a, vipKey(j, "addresses"))
 		}
 	}
 	if len(v.Addresses) == 0 || len(earlier.Addresses) == 0 || v.Addresses[0].Is4() != earlier.Addresses[0].Is4() {
 		return
 	}
 	if v.RouterID == earlier.RouterID && v.Interface == earlier.Interface {
-		ld.errorf(vipKey(i, "router_id"), "%d is already used by %s on %s", v.RouterID, vipKey(j, "router_id"), v.Interface)
+		ld.errorf(vipKey(i, "router_id"), "%d is already used by %s on %s; choose another", v.RouterID, vipKey(j, "router_id"), v.Interface)
 	}
 }
 

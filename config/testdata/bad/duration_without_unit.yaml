@@ -2,4 +2,4 @@ sentinel: {addresses: [127.0.0.1:26379]}
 listeners:
   - {address: 127.0.0.1:6379, master: mymaster}
 hold:
-  max_wait: 30
+  max_wait: 3000

@@ -3,6 +3,6 @@ listeners:
   - &first
     address: 127.0.0.1:6379
     master: mymaster
-  - <<: *first
+  - <<: first
     address: 127.0.0.1:6380
     master: mymaster

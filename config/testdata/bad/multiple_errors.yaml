@@ -1,8 +1,8 @@
 sentinel:
   adresses: [127.0.0.1:26379]
-  poll_interval: 1
+  poll_interval: 100
 listeners:
-  - address: 127.0.0.1
+  - address: ::1:6379
     mode: pooled
     trust: yes
   - master: mymaster

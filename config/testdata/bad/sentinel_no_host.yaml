@@ -1,3 +1,3 @@
-sentinel: {addresses: [':26379']}
+sentinel: {addresses: [10.0.0.1, ':26380']}
 listeners:
   - {address: 127.0.0.1:6379, master: mymaster}

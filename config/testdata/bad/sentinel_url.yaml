@@ -1,3 +1,3 @@
-sentinel: {addresses: ['redis://:hunter2@10.0.0.1:26379']}
+sentinel: {addresses: ['ftp://:hunter2@10.0.0.1:26379']}
 listeners:
   - {address: 127.0.0.1:6379, master: mymaster}

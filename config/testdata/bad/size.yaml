@@ -2,4 +2,4 @@ sentinel: {addresses: [127.0.0.1:26379]}
 listeners:
   - {address: 127.0.0.1:6379, master: mymaster}
 hold:
-  max_bytes: 1mb
+  max_bytes: 1mbit

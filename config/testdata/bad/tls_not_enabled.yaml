@@ -1,3 +1,3 @@
 sentinel: {addresses: [127.0.0.1:26379]}
 listeners: [{address: 127.0.0.1:6379, master: mymaster}]
-redis: {tls: {ca_file: testdata/tls.pem}}
+redis: {tls: {enabled: false, ca_file: testdata/tls.pem}}

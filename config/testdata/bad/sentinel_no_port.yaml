@@ -1,3 +1,0 @@
-sentinel: {addresses: [10.0.0.1]}
-listeners:
-  - {address: 127.0.0.1:6379, master: mymaster}
