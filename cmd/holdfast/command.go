@@ -52,6 +52,9 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 		if flags.NArg() == 0 {
 			break
 		}
+		if strings.HasPrefix(flags.Arg(0), "–") || strings.HasPrefix(flags.Arg(0), "—") {
+			return "", fmt.Errorf("%q begins with a typographic dash; type -- instead", flags.Arg(0))
+		}
 		if operand != "" || c.Operand == "" {
 			return "", fmt.Errorf("unexpected argument %q", flags.Arg(0))
 		}
@@ -61,6 +64,23 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 		return "", fmt.Errorf("missing argument %s", c.Operand)
 	}
 	return operand, nil
+}
+
+const aliasPrefix = "the same as "
+
+// addAlias defines another name for a flag.
+func addAlias(flags *flag.FlagSet, alias, name string) {
+	f := flags.Lookup(name)
+	value, _ := flag.UnquoteUsage(f)
+	flags.Var(f.Value, alias, aliasPrefix+dashed(name)+" `"+strings.ToUpper(value)+"`")
+}
+
+// dashed returns the name of a flag with its dashes.
+func dashed(name string) string {
+	if len(name) == 1 {
+		return "-" + name
+	}
+	return "--" + name
 }
 
 // option describes a flag for the help text, the completions and the man page.
@@ -78,11 +98,7 @@ func (c command) Options() (list []option) {
 		if f.DefValue != "" && f.DefValue != "false" && f.DefValue != "0" {
 			about += " (default " + f.DefValue + ")"
 		}
-		dashes := "--"
-		if len(f.Name) == 1 {
-			dashes = "-"
-		}
-		list = append(list, option{dashes + f.Name, strings.ToUpper(value), about})
+		list = append(list, option{dashed(f.Name), strings.ToUpper(value), about})
 	})
 	return list
 }
@@ -96,7 +112,9 @@ func (c command) usage() string {
 		parts = append(parts, c.Operand)
 	}
 	for _, o := range c.Options() {
-		parts = append(parts, "["+o.String()+"]")
+		if !strings.HasPrefix(o.About, aliasPrefix) {
+			parts = append(parts, "["+o.String()+"]")
+		}
 	}
 	return strings.Join(parts, " ")
 }

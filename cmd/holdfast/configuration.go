@@ -3,8 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
+	"io/fs"
 	"os"
 	"strings"
 
@@ -13,7 +15,8 @@ import (
 	"holdfast/vip"
 )
 
-const configFlagUsage = "configuration `file`; without it, only environment variables are used (HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...)"
+// defaultConfigFile is the file that the package installs. It is a variable for tests.
+var defaultConfigFile = "/etc/holdfast/holdfast.yaml"
 
 // configInput is the part of the command line that selects a configuration.
 type configInput struct {
@@ -21,12 +24,54 @@ type configInput struct {
 	flags config.Flags
 }
 
-// configFlags defines the flags that run, check and doctor share.
-func configFlags(flags *flag.FlagSet) *configInput {
-	in := &configInput{}
-	flags.StringVar(&in.file, "c", "", configFlagUsage)
-	flags.StringVar(&in.flags.SentinelListen, "sentinel-listen", "", "add a Sentinel endpoint at this `address`, for clients that are configured for Sentinel (default $HOLDFAST_SENTINEL_LISTEN)")
-	return in
+// configAction defines the flags that run, check and doctor share. It returns an action that
+// passes them, and the file operand, to next.
+func configAction(flags *flag.FlagSet, next func(context.Context, configInput, streams) int) action {
+	var in configInput
+	flags.StringVar(&in.file, "c", "", "configuration `file`; "+defaultConfigFile+" is used if no flag or variable names the Sentinels or the master")
+	addAlias(flags, "config", "c")
+	flags.Func("sentinel", "`address` of a Sentinel, or several separated by commas; may be repeated (default $HOLDFAST_SENTINELS)", func(value string) error {
+		in.flags.Sentinels = strings.TrimPrefix(in.flags.Sentinels+","+value, ",")
+		return nil
+	})
+	addAlias(flags, "sentinels", "sentinel")
+	singleFlag(flags, &in.flags.Master, "master", "the master's `name` in Sentinel (default $HOLDFAST_MASTER)")
+	singleFlag(flags, &in.flags.Listen, "listen", "`address` that clients connect to (default $HOLDFAST_LISTEN, or 0.0.0.0:6379)")
+	singleFlag(flags, &in.flags.Health, "health", "`address` for probes, metrics and the status page, or off (default $HOLDFAST_HEALTH, or "+config.Default().Health.Address+")")
+	singleFlag(flags, &in.flags.SentinelListen, "sentinel-listen", "add a Sentinel endpoint at this `address`, for clients that are configured for Sentinel (default $HOLDFAST_SENTINEL_LISTEN)")
+	return func(ctx context.Context, file string, out streams) int {
+		if file != "" && in.file != "" {
+			fmt.Fprintln(out.err, "holdfast: two configuration files given; use either FILE or -c FILE")
+			return exitUsage
+		}
+		if _, err := os.Stat(file); file != "" && err != nil && in.flags.Sentinels != "" {
+			fmt.Fprintf(out.err, "holdfast: unexpected argument %q, which is not a configuration file; separate several Sentinels with commas and no spaces\n", file)
+			return exitUsage
+		}
+		if in.file = cmp.Or(file, in.file); in.file == "" && in.flags.Sentinels == "" && in.flags.Master == "" {
+			in.file = implicitConfigFile()
+		}
+		return next(ctx, in, out)
+	}
+}
+
+// singleFlag defines a string flag that may be given only once.
+func singleFlag(flags *flag.FlagSet, value *string, name, usage string) {
+	flags.Func(name, usage, func(text string) error {
+		if *value != "" {
+			return errors.New("the flag is given twice; for several listeners or masters, use a configuration file")
+		}
+		*value = text
+		return nil
+	})
+}
+
+// implicitConfigFile returns the default file if it exists and the environment does not replace it.
+func implicitConfigFile() string {
+	if _, err := os.Stat(defaultConfigFile); errors.Is(err, fs.ErrNotExist) || os.Getenv("HOLDFAST_SENTINELS") != "" || os.Getenv("HOLDFAST_MASTER") != "" {
+		return ""
+	}
+	return defaultConfigFile
 }
 
 // load reads the configuration and prints all its errors, one per line.
@@ -40,7 +85,7 @@ func (in configInput) load(out streams) (*config.Config, error) {
 
 func printConfigErrors(file string, err error, out streams) {
 	if file == "" {
-		fmt.Fprintln(out.err, "holdfast: no configuration file (-c), and the environment variables are incomplete or invalid:")
+		fmt.Fprintln(out.err, "holdfast: no configuration file (-c), and the flags and environment variables are incomplete or invalid:")
 	} else {
 		fmt.Fprintf(out.err, "holdfast: cannot load the configuration from %s:\n", file)
 	}
@@ -49,8 +94,13 @@ func printConfigErrors(file string, err error, out streams) {
 	}
 }
 
-// configSource describes where the configuration comes from, for use in messages.
-func configSource(file string) string { return cmp.Or(file, "the environment") }
+// source describes where the configuration comes from, for use in messages.
+func (in configInput) source() string {
+	if in.file == "" && (in.flags.Sentinels != "" || in.flags.Master != "") {
+		return "the command line"
+	}
+	return cmp.Or(in.file, "the environment")
+}
 
 const aboutCheck = `Reads a configuration as "holdfast run" does, and reports all its errors. It also warns
 about anything that this machine lacks for it, such as capabilities or a high enough
@@ -62,14 +112,8 @@ holdfast check /etc/holdfast/holdfast.yaml --print`
 
 // checkCommand implements "holdfast check".
 func checkCommand(flags *flag.FlagSet) action {
-	in := configFlags(flags)
 	printConfig := flags.Bool("print", false, "print the effective configuration, with defaults filled in and passwords masked")
-	return func(_ context.Context, file string, out streams) int {
-		if file != "" && in.file != "" {
-			fmt.Fprintln(out.err, "holdfast: two configuration files given; use either FILE or -c FILE")
-			return exitUsage
-		}
-		in.file = cmp.Or(file, in.file)
+	return configAction(flags, func(_ context.Context, in configInput, out streams) int {
 		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
@@ -77,7 +121,7 @@ func checkCommand(flags *flag.FlagSet) action {
 		if *printConfig {
 			fmt.Fprint(out.out, cfg)
 		} else {
-			fmt.Fprintf(out.out, "the configuration in %s is valid\n", configSource(in.file))
+			fmt.Fprintf(out.out, "the configuration in %s is valid\n", in.source())
 		}
 		for _, warning := range cfg.Warnings() {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)
@@ -91,35 +135,5 @@ func checkCommand(flags *flag.FlagSet) action {
 			}
 		}
 		return exitOK
-	}
-}
-
-// minimalConfig is a placeholder configuration, used when only the health address matters.
-const minimalConfig = "sentinel: {addresses: [localhost:26379]}\nlisteners: [{address: 'localhost:0', master: any}]\n"
-
-// configuredHealthAddress returns health.address from file or, without a file, from HOLDFAST_HEALTH
-// or the default. Other environment variables are ignored, because the running holdfast may have
-// been started with a file.
-func configuredHealthAddress(file string, out streams) (address string, ok bool) {
-	if file != "" {
-		health, err := config.LoadHealth(file)
-		if err != nil {
-			printConfigErrors(file, err, out)
-			return "", false
-		}
-		return health.Address, true
-	}
-	cfg, err := config.Parse([]byte(minimalConfig), func(name string) string {
-		if name != healthEnvVar {
-			return ""
-		}
-		return os.Getenv(name)
 	})
-	if err != nil {
-		fmt.Fprintf(out.err, "holdfast: %v\n", err)
-		return "", false
-	}
-	return cfg.Health.Address, true
 }
-
-const healthEnvVar = "HOLDFAST_HEALTH"

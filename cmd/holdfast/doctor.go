@@ -32,9 +32,8 @@ const examplesDoctor = `holdfast doctor -c /etc/holdfast/holdfast.yaml`
 
 // doctorCommand implements "holdfast doctor".
 func doctorCommand(flags *flag.FlagSet) action {
-	in := configFlags(flags)
 	asJSON := flags.Bool("json", false, "print the problems as JSON")
-	return func(ctx context.Context, _ string, out streams) int {
+	return configAction(flags, func(ctx context.Context, in configInput, out streams) int {
 		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
@@ -65,7 +64,7 @@ func doctorCommand(flags *flag.FlagSet) action {
 			}
 		}
 		return code
-	}
+	})
 }
 
 // runningHoldfastPID returns the PID of the holdfast at the configured health address, or 0 if

@@ -2,13 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/netip"
 	"time"
 )
 
@@ -16,53 +12,6 @@ const (
 	requestTimeout   = 5 * time.Second
 	maxResponseBytes = 16 << 20
 )
-
-// targetFlags defines the flags -a and -c, which select a running holdfast. The returned function
-// evaluates them and returns the health address of that instance.
-func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool) {
-	address := flags.String("a", "", "health `address` of the running holdfast, as host:port")
-	file := flags.String("c", "", "read the health address from this configuration `file`; without -a and -c, "+healthEnvVar+" or the default address is used")
-	return func(out streams) (string, bool) {
-		if *address != "" && *file != "" {
-			fmt.Fprintln(out.err, "holdfast: -a and -c both set the health address; use only one of them")
-			return "", false
-		}
-		if *address == "" {
-			configured, ok := configuredHealthAddress(*file, out)
-			if !ok {
-				return "", false
-			}
-			*address = configured
-		}
-		target, err := dialAddress(*address)
-		if err != nil {
-			fmt.Fprintln(out.err, "holdfast:", err)
-			return "", false
-		}
-		return target, true
-	}
-}
-
-// dialAddress converts a listen address to an address to dial: a wildcard host becomes the loopback
-// address.
-func dialAddress(address string) (string, error) {
-	if address == "" {
-		return "", errors.New("health.address is empty, so this holdfast has no HTTP server")
-	}
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", fmt.Errorf("health address %q is not host:port", address)
-	}
-	if port == "0" {
-		return "", errors.New("health.address has port 0, so the system chose a port; find the address in holdfast's log and pass it with -a")
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip == netip.IPv4Unspecified() {
-		host = "127.0.0.1"
-	} else if err == nil && ip == netip.IPv6Unspecified() {
-		host = "::1"
-	}
-	return net.JoinHostPort(host, port), nil
-}
 
 // httpRequest sends one request. It ignores the proxy environment variables.
 func httpRequest(ctx context.Context, method, url string) (*http.Response, error) {

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 
 	"holdfast/vip"
 )
@@ -36,9 +38,9 @@ func main() {
 // commands returns all subcommands. Dispatch, help, completions and the man page use this table.
 func commands() []command {
 	return []command{
-		{"run", "", "run the proxy", aboutRun, examplesRun, runCommand},
+		{"run", "[FILE]", "run the proxy", aboutRun, examplesRun, runCommand},
 		{"check", "[FILE]", "check a configuration and report all errors", aboutCheck, examplesCheck, checkCommand},
-		{"doctor", "", "find problems in the Sentinels, the Redis nodes and this machine", aboutDoctor, examplesDoctor, doctorCommand},
+		{"doctor", "[FILE]", "find problems in the Sentinels, the Redis nodes and this machine", aboutDoctor, examplesDoctor, doctorCommand},
 		{"status", "", "show the state of a running holdfast", aboutStatus, examplesStatus, statusCommand},
 		{"ready", "", "check whether a running holdfast can serve clients", aboutReady, examplesReady, probeCommand("/readyz")},
 		{"health", "", "check whether a running holdfast is alive, for container health checks", aboutHealth, examplesHealth, probeCommand("/healthz")},
@@ -60,7 +62,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		printUsage(stderr)
 		return exitUsage
 	}
-	name, rest := args[0], args[1:]
+	name, rest := splitCommand(args)
 	switch name {
 	case "help", "-h", "-help", "--help":
 		if len(rest) == 0 {
@@ -68,7 +70,7 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 			return exitOK
 		}
 		name, rest = rest[0], []string{"-h"}
-	case "-version", "--version":
+	case "-v", "-V", "-version", "--version":
 		name = "version"
 	}
 	for _, c := range commands() {
@@ -79,6 +81,24 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 	fmt.Fprintf(stderr, "holdfast: unknown command %q\n\n", name)
 	printUsage(stderr)
 	return exitUsage
+}
+
+// splitCommand returns the command's name and its arguments. Flags with values may come before the
+// name. Flags or a YAML file without a command mean "run".
+func splitCommand(args []string) (name string, rest []string) {
+	if slices.Contains([]string{"-h", "-help", "--help", "-v", "-V", "-version", "--version"}, args[0]) {
+		return args[0], args[1:]
+	}
+	i := 0
+	for i < len(args) && strings.HasPrefix(args[i], "-") {
+		if i++; !strings.Contains(args[i-1], "=") {
+			i++
+		}
+	}
+	if i >= len(args) || strings.HasSuffix(args[i], ".yaml") || strings.HasSuffix(args[i], ".yml") {
+		return "run", args
+	}
+	return args[i], slices.Concat(args[:i], args[i+1:])
 }
 
 func printUsage(w io.Writer) {

@@ -33,14 +33,13 @@ again and takes over all clients without disconnecting them.`
 
 const examplesRun = `holdfast run -c /etc/holdfast/holdfast.yaml
 # Without a configuration file:
-HOLDFAST_SENTINELS=10.0.0.1:26379 HOLDFAST_MASTER=mymaster holdfast run
+holdfast run --sentinel 10.0.0.1,10.0.0.2,10.0.0.3 --master mymaster --listen 127.0.0.1:6379
 # Also serve clients that are configured for Sentinel:
 holdfast run -c /etc/holdfast/holdfast.yaml --sentinel-listen 127.0.0.1:26380`
 
 // runCommand implements "holdfast run".
 func runCommand(flags *flag.FlagSet) action {
-	in := configFlags(flags)
-	return func(ctx context.Context, _ string, out streams) int { return serve(ctx, *in, out) }
+	return configAction(flags, serve)
 }
 
 // serve runs the proxy with the given configuration.
@@ -52,7 +51,7 @@ func serve(ctx context.Context, in configInput, out streams) int {
 	}
 	cfg, err := in.load(out)
 	if err != nil {
-		prev.reportFailure(fmt.Errorf("cannot load the configuration from %s: %w", configSource(in.file), err))
+		prev.reportFailure(fmt.Errorf("cannot load the configuration from %s: %w", in.source(), err))
 		return exitUsage
 	}
 	log, queue := newLog(cfg.Log, out.err)
@@ -65,7 +64,7 @@ func serve(ctx context.Context, in configInput, out streams) int {
 	signal.Ignore(syscall.SIGPIPE)
 
 	b := buildInfo()
-	log.Info().Int("pid", os.Getpid()).Str("version", b.Version).Str("commit", b.Commit).Str("configuration", configSource(in.file)).Msg("holdfast is starting")
+	log.Info().Int("pid", os.Getpid()).Str("version", b.Version).Str("commit", b.Commit).Str("configuration", in.source()).Msg("holdfast is starting")
 	for _, warning := range cfg.Warnings() {
 		log.Warn().Str("reason", warning).Msg("possible mistake in the configuration")
 	}

@@ -1,0 +1,112 @@
+package main
+
+import (
+	"flag"
+	"io"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"holdfast/internal/redistest"
+	"holdfast/internal/rig"
+)
+
+func setDefaultConfigFile(t *testing.T, file string) {
+	before := defaultConfigFile
+	defaultConfigFile = file
+	t.Cleanup(func() { defaultConfigFile = before })
+}
+
+func TestRunCheckAndDoctorTakeTheSameArguments(t *testing.T) {
+	file := writeTempFile(t, configWithThreeErrors)
+	setDefaultConfigFile(t, file)
+	inFile, onlyFlags := "cannot load the configuration from "+file, `"127.0.0.1:26379" is a duplicate of sentinel.addresses[0]; remove one (--sentinel)`
+	for args, want := range map[string]string{
+		"FILE": inFile, "-c FILE": inFile, "--config FILE": inFile, "--config=FILE": inFile, "--listen 7000": inFile, "--health=off": inFile,
+		"--sentinel 127.0.0.1 --sentinels 26379 --master m": onlyFlags,
+		"--sentinel 127.0.0.1, 127.0.0.2":                   "separate several Sentinels with commas",
+		"--master a --master b":                             "given twice",
+		"--master m":                                        "in --sentinel or in HOLDFAST_SENTINELS",
+		"-c FILE FILE":                                      "two configuration files",
+		"—master m":                                         "typographic dash",
+	} {
+		lines := []string{"run " + args, "check " + args, "doctor " + args}
+		if want == inFile || want == onlyFlags {
+			lines = append(lines, args, "run", "check", "doctor", "-c FILE check")
+		}
+		for _, line := range lines {
+			want := want
+			if !strings.Contains(line, args) {
+				want = inFile
+			}
+			code, _, errOut := runCLI(t, strings.Fields(strings.ReplaceAll(line, "FILE", file))...)
+			if code != exitUsage || !strings.Contains(errOut, want) {
+				t.Errorf("%s: exit code %d, want an error with %q\n%s", line, code, want, errOut)
+			}
+		}
+	}
+	if code, out, _ := runCLI(t, "-v"); code != exitOK || !strings.HasPrefix(out, "holdfast ") {
+		t.Errorf("-v: exit code %d\n%s", code, out)
+	}
+}
+
+func TestVariablesReplaceTheDefaultFile(t *testing.T) {
+	setDefaultConfigFile(t, writeTempFile(t, configWithThreeErrors))
+	t.Setenv("HOLDFAST_SENTINELS", "redis+sentinel://127.0.0.1:1/m")
+	if code, out, errOut := runCLI(t, "check"); code != exitOK || !strings.Contains(out, "the environment") {
+		t.Errorf("exit code %d\n%s%s", code, out, errOut)
+	}
+}
+
+func TestTargetForms(t *testing.T) {
+	const unreadableSecret = "\nredis: {password_file: /absent}"
+	file := writeTempFile(t, strings.Replace(validConfig, `health: {address: "127.0.0.1:0"}`, "health: {address: '*:7000'}", 1))
+	partlyReadable, absent := writeTempFile(t, "health: {address: 7001}"+unreadableSecret), filepath.Join(t.TempDir(), "absent")
+	for _, c := range []struct{ args, variable, defaultFile, want string }{
+		{"-a 127.0.0.2", "", file, "127.0.0.2:9121"},
+		{"-a 7002", "", file, "127.0.0.1:7002"},
+		{"-a :7002", "", file, "127.0.0.1:7002"},
+		{"-a http://127.0.0.2:7002/status", "", file, "127.0.0.2:7002"},
+		{"--health ::1", "7003", file, "[::1]:9121"},
+		{"--config " + file, "", absent, "127.0.0.1:7000"},
+		{"", "7003", file, "127.0.0.1:7003"},
+		{"", "", file, "127.0.0.1:7000"},
+		{"", "", partlyReadable, "127.0.0.1:7001"},
+		{"", "", t.TempDir(), "127.0.0.1:9121"}, // cannot be read
+		{"", "", absent, "127.0.0.1:9121"},
+	} {
+		setDefaultConfigFile(t, c.defaultFile)
+		t.Setenv(healthEnvVar, c.variable)
+		flags := flag.NewFlagSet("", flag.ContinueOnError)
+		resolve := targetFlags(flags)
+		if err := flags.Parse(strings.Fields(c.args)); err != nil {
+			t.Fatal(err)
+		}
+		var errOut strings.Builder
+		if got, _ := resolve(streams{io.Discard, &errOut}); got != c.want {
+			t.Errorf("%+v: got %q\n%s", c, got, &errOut)
+		}
+	}
+}
+
+func TestFlagsAloneServeReloadAndSwitchOver(t *testing.T) {
+	c := startCluster(t, redistest.Options{Password: "p@ss"})
+	addr, health := freeAddr(t), freeAddr(t)
+	flags := []string{"--sentinel", "redis+sentinel://:p%40ss@" + strings.Join(c.SentinelAddrs(), ",") + "/" + c.MasterName(), "--listen", "redis://" + addr, "--health", health}
+	h := startReady(t, rig.Options{ConfigFile: "unused", HealthAddr: health, Prepare: func(cmd *exec.Cmd) { cmd.Args = append(cmd.Args[:1], flags...) }})
+	for _, args := range [][]string{{"reload"}, {"switchover", "--timeout", "60"}} {
+		if code, out, errOut := runCLI(t, append(args, "-a", "http://"+health)...); code != exitOK {
+			t.Fatalf("%s: exit code %d\n%s%s", args[0], code, out, errOut)
+		}
+		if reply := firstReply(t, addr, "AUTH p@ss"); reply != "+OK\r\n" {
+			t.Errorf("after %s: %q", args[0], reply)
+		}
+	}
+	if _, out, errOut := runCLI(t, append([]string{"doctor"}, flags...)...); !strings.Contains(out, addr) || errOut != "" {
+		t.Errorf("doctor did not try the listener:\n%s%s", out, errOut)
+	}
+	if strings.Contains(h.Log(), "p@ss") || strings.Contains(h.Log(), "p%40ss") {
+		t.Error("the log contains the password")
+	}
+}
