@@ -55,9 +55,22 @@ func (st *Status) notReadyReasons(master string) (reasons []string) {
 }
 
 // servesAnyMaster reports whether clients of at least one master are served. One unavailable master
-// must not divert the clients of the others.
+// must not divert the clients of the others. Replicas stand for their master only if it has no
+// listener of its own, because they cannot serve that listener's clients.
 func (st *Status) servesAnyMaster() bool {
-	return slices.ContainsFunc(st.Masters, func(m Master) bool { return len(st.notReadyReasons(m.Name)) == 0 })
+	return slices.ContainsFunc(st.Masters, func(m Master) bool {
+		if master, isReplicas := strings.CutSuffix(m.Name, replicasSuffix); isReplicas && st.hasMaster(master) {
+			return false
+		}
+		return len(st.notReadyReasons(m.Name)) == 0
+	})
+}
+
+// replicasSuffix follows a master's name in the entry for its listeners with role: replica.
+const replicasSuffix = "/replicas"
+
+func (st *Status) hasMaster(name string) bool {
+	return slices.ContainsFunc(st.Masters, func(m Master) bool { return m.Name == name })
 }
 
 // needsAttention reports whether any trouble is a warning or critical.
@@ -76,11 +89,15 @@ func (s *Server) readyzHandler() http.HandlerFunc {
 }
 
 func (st *Status) readiness(master string) response {
-	if master != "" && !slices.ContainsFunc(st.Masters, func(m Master) bool { return m.Name == master }) {
-		return textResponse(http.StatusNotFound, fmt.Sprintf("no listener serves a master named %q", master))
+	if master != "" && !st.hasMaster(master) {
+		text := fmt.Sprintf("no listener serves a master named %q", master)
+		if st.hasMaster(master + replicasSuffix) {
+			text += "; for its listeners with role: replica, use ?master=" + master + replicasSuffix
+		}
+		return textResponse(http.StatusNotFound, text)
 	}
 	reasons := st.notReadyReasons(master)
-	if master != "" && len(reasons) > 0 || !st.servesAnyMaster() {
+	if master != "" && len(reasons) > 0 || master == "" && !st.servesAnyMaster() {
 		return textResponse(http.StatusServiceUnavailable, strings.Join(reasons, "\n"))
 	}
 	body := "ready"
