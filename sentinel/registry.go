@@ -8,16 +8,25 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"holdfast/config"
 )
 
 const (
-	// forgetAfter is how long a discovered Sentinel is kept after the last other Sentinel listed
-	// it. Configured Sentinels are never dropped.
+	// forgetAfter is how long at most a discovered Sentinel is kept after the last other Sentinel
+	// listed it. Configured Sentinels are never dropped.
 	forgetAfter = 10 * time.Minute
 
 	// maxSentinels limits the number of watched Sentinels, however many peers they list.
 	maxSentinels = 64
 )
+
+// forgetSilentAfter returns how long a discovered Sentinel is kept while it neither replies nor is
+// listed. By then every other Sentinel has been polled, and the trackers no longer count it; see
+// isVoter.
+func forgetSilentAfter(conf config.Sentinel) time.Duration {
+	return options{pollInterval: time.Duration(conf.PollInterval), timeout: time.Duration(conf.Timeout)}.maxReportAge()
+}
 
 // peerUpdate is what one poll revealed about a Sentinel's id and peers.
 type peerUpdate struct {
@@ -121,7 +130,7 @@ func (r *registry) refreshNames() (failing bool) {
 }
 
 // applyPeerUpdate adds the peers that a Sentinel has listed. It drops Sentinels that have moved or
-// have not been listed for forgetAfter.
+// are no longer listed.
 func (r *registry) applyPeerUpdate(update peerUpdate) {
 	from := r.entries[update.via]
 	if from == nil {
@@ -138,9 +147,35 @@ func (r *registry) applyPeerUpdate(update peerUpdate) {
 		}
 		r.dropMoved(peer)
 	}
+	r.dropUnlisted(now)
+}
+
+// dropUnlisted drops discovered Sentinels that no other lists. Silent ones go early, unless they
+// outnumber those that reply: these may be cut off and have lost their state, and could then never
+// lead holdfast back to the majority.
+func (r *registry) dropUnlisted(now time.Time) {
+	var silent []*registryEntry
+	replying := make(map[string]bool) // by id
+	delay := forgetSilentAfter(r.g.conf)
 	for _, e := range r.entries {
-		if !e.watcher.configured && now.Sub(e.listedAt) > forgetAfter {
+		poll, unlistedFor := e.watcher.pollState.Load(), now.Sub(e.listedAt)
+		switch {
+		case !e.watcher.configured && unlistedFor > forgetAfter:
 			r.drop(e, "no other Sentinel lists it any more")
+		case poll.connected:
+			if slices.ContainsFunc(poll.masters, func(m Report) bool { return m.Known }) {
+				replying[poll.id] = true
+			}
+		case !e.watcher.configured && e.watcher.lastPollFailed():
+			silent = append(silent, e)
+		}
+	}
+	if len(silent) > len(replying) {
+		return
+	}
+	for _, e := range silent {
+		if now.Sub(e.listedAt) > delay && now.Sub(e.repliedAt) > delay {
+			r.drop(e, "it does not reply, and no other Sentinel lists it any more")
 		}
 	}
 }
