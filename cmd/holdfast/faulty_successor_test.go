@@ -23,6 +23,9 @@ var successorSteps = []string{"start", "inherit", "ready", "go", "batch"}
 // step and a mode ("ends" or "hangs"), separated by a space, or "none".
 func faultFile(configFile string) string { return configFile + ".fault" }
 
+// faultNoVerifyTimeout in a fault file makes a successor wait for its masters without a limit.
+const faultNoVerifyTimeout = "unlimited"
+
 // injectSuccessorFault makes a successor exit or hang as its fault file specifies. It also shortens
 // the timeouts, in the predecessor too, so that tests do not wait long for a hung successor.
 func injectSuccessorFault(args []string) {
@@ -30,7 +33,9 @@ func injectSuccessorFault(args []string) {
 	if err != nil {
 		return
 	}
-	verifyTimeout = 3 * time.Second
+	if verifyTimeout = 3 * time.Second; string(fault) == faultNoVerifyTimeout {
+		verifyTimeout = time.Hour
+	}
 	step, mode, _ := strings.Cut(string(fault), " ")
 	if mode == "hangs" { // only in this mode: on a busy machine, healthy successors would miss these deadlines
 		startTimeout, replyTimeout = 2*time.Second, time.Second

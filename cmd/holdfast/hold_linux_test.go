@@ -92,14 +92,17 @@ func TestRepeatedWritesAreReported(t *testing.T) {
 	}))
 }
 
-// Without a master a reload takes 10 s, so the held commands have already exceeded the new max_wait
-// when they reach the successor.
+// The held commands have already exceeded the new max_wait when they reach the successor.
 func TestHoldTimeCarriesOverAReload(t *testing.T) {
-	suite.FullOnly(t, "a reload without a master takes 10 s")
-	h, _, clients := startAndKillMaster(t, "1m", "mode: shared", "mode: dedicated")
+	suite.FullOnly(t, "holds commands for 5 s")
+	h, _, clients := startAndKillMaster(t, "1m", "max_wait: 5s", "mode: shared", "mode: dedicated")
+	timer, clients := clients[0], clients[1:]
 	for _, c := range clients {
 		noError(t, c.Send("GET", "k"))
 	}
+	awaitMaster(t, h, "waiting clients", func(m health.Master) bool { return m.Traffic.Waiting == len(clients) })
+	noError(t, timer.Send("GET", "k"))
+	wantFrame(t, timer, "-MASTERDOWN ")
 	text, err := os.ReadFile(h.ConfigFile)
 	noError(t, err)
 	noError(t, os.WriteFile(h.ConfigFile, []byte(strings.Replace(string(text), "max_wait: 1m", "max_wait: 1s", 1)), 0o600))
@@ -108,7 +111,7 @@ func TestHoldTimeCarriesOverAReload(t *testing.T) {
 	for _, c := range clients {
 		reply := wantFrame(t, c, "-MASTERDOWN ")
 		waited, err := time.ParseDuration(regexp.MustCompile(`after waiting (\S+):`).FindStringSubmatch(reply)[1])
-		if err != nil || waited < 9*time.Second {
+		if err != nil || waited < 4*time.Second {
 			t.Errorf("the time held before the reload was not counted: %s", reply)
 		}
 	}

@@ -49,7 +49,7 @@ const (
 	msgCommit         byte = 9  // the accepted clients now belong to the successor; see also commitAll
 	msgSummary        byte = 10 // handover statistics, sent once most clients are handed over
 	// Sent before msgScripts, keyed by master:
-	msgMasterStates byte = 11 // a masterState: the selected replica, the lineage and open cursors
+	msgMasterStates byte = 11 // a masterState
 	msgServerInfos  byte = 12 // the server info of each master
 	// Sent instead of msgReady:
 	msgFailure byte = 13 // the reason why the successor exits
@@ -233,9 +233,10 @@ func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver 
 	}
 	stopCancelHook := context.AfterFunc(ctx, func() { s.conn.Close() })
 	s.conn.SetTimeout(startTimeout)
-	err = s.sendState(srv)
+	stats := srv.group.Stats() // one snapshot, so that whatever the successor does not wait for is allowed
+	err = s.sendState(srv, srv.masterStates(stats))
 	if err == nil {
-		err = s.expect(msgReady, srv.unverifiedMasters())
+		err = s.expect(msgReady, unverifiedMasters(srv.cfg, stats))
 	}
 	var allowSwitchovers func()
 	if err == nil {
@@ -310,7 +311,7 @@ func (s *successor) kill() {
 }
 
 // sendState sends the listening sockets and the state that a successor needs before it can serve.
-func (s *successor) sendState(srv server) error {
+func (s *successor) sendState(srv server, masters map[string]masterState) error {
 	sockets := srv.proxy.ListenerFiles()
 	if f := srv.health.ListenerFile(); f != nil {
 		sockets[healthSocketPrefix+srv.cfg.Health.Address] = f
@@ -322,7 +323,7 @@ func (s *successor) sendState(srv server) error {
 		}
 		f.Close()
 	}
-	return cmp.Or(err, s.sendJSON(msgMasterStates, masterStates(srv.group, srv.proxy)), s.sendJSON(msgServerInfos, srv.proxy.ServerInfos()), s.sendJSON(msgScripts, srv.proxy.Scripts()))
+	return cmp.Or(err, s.sendJSON(msgMasterStates, masters), s.sendJSON(msgServerInfos, srv.proxy.ServerInfos()), s.sendJSON(msgScripts, srv.proxy.Scripts()))
 }
 
 // sendJSON sends a message with a JSON payload.
@@ -341,26 +342,6 @@ func rawFD(f *os.File) (fd int) {
 		raw.Control(func(n uintptr) { fd = int(n) })
 	}
 	return fd
-}
-
-// unverifiedMasters returns, by name and with the reason, the masters that this process cannot
-// serve or on which its own login is refused or missing. It also includes unavailable replicas of
-// listeners with role: replica.
-func (srv server) unverifiedMasters() map[string]string {
-	names, st := make(map[string]string), srv.group.Stats()
-	for _, m := range st.Masters {
-		if !m.View.Serving() {
-			names[m.View.Name] = cmp.Or(m.Reason, m.View.Reason)
-		} else if m.LoginRefused || !m.View.Proven && srv.cfg.LogsInForClients(m.View.Name) {
-			names[m.View.Name] = m.LastProbe
-		}
-	}
-	for _, v := range st.Deputies {
-		if !v.Serving() {
-			names[v.Name] = v.Reason
-		}
-	}
-	return names
 }
 
 // expect receives the successor's next message, which must be of the given kind. Each line of the

@@ -35,10 +35,16 @@ type masterState struct {
 	sentinel.Choice
 	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
 	Cursors proxy.Cursors    `json:"Cursors,omitzero"`
+
+	// What the sender lacks too, so that the successor need not wait for it. Without these fields
+	// it waits.
+	Unverified bool `json:"Unverified,omitzero"` // see unverifiedMasters
+	Unserved   bool `json:"Unserved,omitzero"`   // unverified because it is not served at all
 }
 
-// masterStates returns the state of each master, by name.
-func masterStates(group *sentinel.Group, p *proxy.Proxy) map[string]masterState {
+// masterStates returns the state of each master, by name. stats determines which are unverified.
+func (srv server) masterStates(stats sentinel.Stats) map[string]masterState {
+	group, p := srv.group, srv.proxy
 	states, choices := map[string]masterState{}, group.Choices()
 	for name, lineage := range group.Lineages() {
 		states[name] = masterState{Choice: choices[name], Lineage: lineage}
@@ -48,12 +54,17 @@ func masterStates(group *sentinel.Group, p *proxy.Proxy) map[string]masterState 
 		state.Cursors = cursors
 		states[name] = state
 	}
+	for name := range unverifiedMasters(srv.cfg, stats) {
+		// Only this process can follow a failover that it has seen begin, so it keeps its clients
+		// until the end.
+		if m := findMaster(stats, name); !isFailingOver(m) {
+			state := states[name]
+			state.Unverified, state.Unserved = true, !m.View.Serving()
+			states[name] = state
+		}
+	}
 	return states
 }
-
-// verifyTimeout is how long a successor tries to verify the masters before it reports those that
-// are still unverified.
-var verifyTimeout = 10 * time.Second // tests shorten it
 
 // receiveInheritedState receives the sockets and state of the predecessor. It returns nil if this
 // process was not started by a reload.
@@ -127,12 +138,10 @@ func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, 
 
 // awaitTakeover sends msgReady and waits until the predecessor allows this process to serve.
 func (srv server) awaitTakeover(ctx context.Context) error {
-	for deadline := time.Now().Add(verifyTimeout); srv.stillVerifying() && time.Now().Before(deadline) && ctx.Err() == nil; {
-		time.Sleep(10 * time.Millisecond)
-	}
+	unverified := srv.awaitMasters(ctx)
 	conn := srv.predecessor.conn
 	conn.SetTimeout(replyTimeout)
-	if err := conn.Send(handover.Frame{Kind: msgReady, Payload: formatUnverified(srv.unverifiedMasters())}); err != nil {
+	if err := conn.Send(handover.Frame{Kind: msgReady, Payload: formatUnverified(unverified)}); err != nil {
 		return err
 	}
 	frame, err := conn.Receive()
@@ -140,18 +149,6 @@ func (srv server) awaitTakeover(ctx context.Context) error {
 		srv.routers.Inherit(parseRouters(frame.Payload))
 	}
 	return err
-}
-
-// stillVerifying reports whether any master is not verified yet. It ignores masters that are
-// refused because of failover.lineage: require, since waiting would not change their state.
-func (srv server) stillVerifying() bool {
-	unverified := srv.unverifiedMasters()
-	for _, m := range srv.group.Stats().Masters {
-		if m.Refused {
-			delete(unverified, m.View.Name)
-		}
-	}
-	return len(unverified) > 0
 }
 
 // adoptClients sends msgServing and takes over clients until the predecessor closes the connection.
