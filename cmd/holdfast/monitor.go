@@ -37,7 +37,7 @@ const codeServing = -1
 
 // Signals between holdfast processes. Unlike SIGTERM, where a second one forces an exit, they are
 // idempotent. This matters because a supervisor may send SIGTERM to all processes while the first
-// process forwards it too.
+// process forwards it too. See signals.go for their meaning when an operator sends them.
 const (
 	sigDrain = syscall.SIGUSR1
 	sigExit  = syscall.SIGUSR2 // exit without draining
@@ -67,6 +67,7 @@ func (m *processMonitor) openPipe() error {
 	}
 	becomeSubreaper()
 	m.reportPipe = w
+	m.setStopSent(false)
 	go m.readReports(r)
 	return nil
 }
@@ -115,6 +116,7 @@ func (m *processMonitor) handleReport(pid, code int) (allExited bool) {
 	case pid == m.servingPID:
 		m.servingPID, m.exitCode = 0, code
 		close(m.servingExited)
+		m.setStopSent(true)
 		m.signalAll(sigDrain)
 	}
 	select {
@@ -190,6 +192,7 @@ func (m *processMonitor) forwardSignal(s os.Signal) (forwarded syscall.Signal) {
 		m.stopSignal = sigDrain
 	}
 	m.stopRequested = m.stopRequested || s != sigDrain
+	m.setStopSent(true)
 	m.signalAll(m.stopSignal)
 	if m.stopSignal == sigExit {
 		time.AfterFunc(killTimeout, m.killAll)
@@ -206,15 +209,17 @@ func (m *processMonitor) killAll() {
 
 // waitForSuccessors is called after the handover is complete. The first process waits for all
 // successors and returns the exit code of the last one that served. Any other process returns
-// immediately.
-func (m *processMonitor) waitForSuccessors(signals <-chan os.Signal) int {
+// immediately. Signals are forwarded as interpret returns them.
+func (m *processMonitor) waitForSuccessors(signals <-chan os.Signal, interpret func(os.Signal) os.Signal) int {
 	if !m.isFirst {
 		return exitOK
 	}
 	for {
 		select {
 		case s := <-signals:
-			m.forwardSignal(s)
+			if s = interpret(s); s != nil {
+				m.forwardSignal(s)
+			}
 		case <-m.allExited:
 			return m.exitCode
 		}

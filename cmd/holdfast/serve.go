@@ -29,7 +29,13 @@ Then the listeners close, and each client is closed as soon as it has no command
 flight. A second signal stops holdfast immediately.
 
 SIGHUP reloads: holdfast starts the installed binary, which reads the configuration
-again and takes over all clients without disconnecting them.`
+again and takes over all clients without disconnecting them.
+
+Signals:
+  TERM, INT  drain and exit; a second one exits immediately
+  HUP, USR2  reload
+  USR1       ignored; "holdfast status" shows the state
+  QUIT       print all goroutine stacks and exit with 2, without a drain`
 
 const examplesRun = `holdfast run -c /etc/holdfast/holdfast.yaml
 # Without a configuration file:
@@ -230,7 +236,7 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 			}
 			return lc.finish(signals, exitOK)
 		case s := <-signals:
-			if lc.handleSignal(s) {
+			if s = lc.interpretSignal(s); s != nil && lc.handleSignal(s) {
 				return lc.finish(signals, exitFailure)
 			}
 		}
@@ -346,7 +352,7 @@ func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 func (lc *lifecycle) finish(signals <-chan os.Signal, code int) int {
 	if lc.replaced {
 		debug.FreeOSMemory() // the first process stays alive, in the same cgroup as its successor
-		return lc.monitor.waitForSuccessors(signals)
+		return lc.monitor.waitForSuccessors(signals, lc.interpretSignal)
 	}
 	if !lc.monitor.isFirst { // the parent may reap this process and exit before it reports the code
 		lc.monitor.report(os.Getpid(), code)
