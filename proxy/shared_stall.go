@@ -190,7 +190,8 @@ func (l *upstreamIO) rerouteStalled(u *upstream) {
 			continue
 		}
 		l.replies.recoverAndDetach(s)
-		if !onlyThisConn {
+		// Internal commands are not resent. A session that had no others tells nothing about the node.
+		if !onlyThisConn && s.pending != nil {
 			sh.reroutedOneAt = sh.lastProgressAt
 			break
 		}

@@ -166,6 +166,54 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 	}
 }
 
+// A session may wait only for one of holdfast's own commands, which is not resent. Rerouting it does
+// not show whether the node replies on other connections, so another session must follow.
+func TestReadBehindAnInternalCommandIsRerouted(t *testing.T) {
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	idle, writer, reader := env.dial(), env.dial(), env.dial()
+	for _, c := range []*client{idle, writer, reader} {
+		c.doExpect(ok, "SET", "k", "v")
+	}
+	awaitWaiting := func(n int) (u *upstream) {
+		eventually(t, fmt.Sprint(n, " sessions to wait for replies"), func() bool {
+			env.forEachSharedUpstream(func(other *upstream) {
+				waiting := make(map[*session]bool)
+				for _, s := range other.shared.activeSessions(other) {
+					waiting[s] = true
+				}
+				if len(waiting) == n {
+					u = other
+				}
+			})
+			return u != nil
+		})
+		return u
+	}
+	env.doOnNode(node, "CLIENT", "PAUSE", "60000", "WRITE")
+	writer.sendCommand("INCR", "n")
+	u := awaitWaiting(1)
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		s := u.shared.members[0] // the idle client joined first
+		l.placement.enqueueInternal(s, cmdOrderCheck)
+		l.upstreams.flush(s)
+	})
+	awaitWaiting(2)
+	reader.sendCommand("GET", "k")
+	awaitWaiting(3)
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		longAgo := l.now.Add(-2 * stallThreshold)
+		u.shared.lastProgressAt, u.backend.lastReplyAt = longAgo, longAgo
+		l.scheduleTick(0)
+	})
+	reader.expect(bulk("v"))
+	env.doOnNode(node, "CLIENT", "UNPAUSE")
+	writer.expectPrefix(":1")
+	idle.doExpect(pong, "PING")
+}
+
 // TestLargePipelinesAreNotRerouted covers many clients whose replies take long because of their
 // volume. Resending their commands elsewhere would only add load.
 func TestLargePipelinesAreNotRerouted(t *testing.T) {
