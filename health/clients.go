@@ -13,10 +13,6 @@ import (
 
 // handleKill closes the client selected by ?client=ID.
 func (s *Server) handleKill(w http.ResponseWriter, r *http.Request) {
-	if reason := nonLocalReason(r); reason != "" {
-		textResponse(http.StatusForbidden, reason).write(w)
-		return
-	}
 	s.runAction(w, r, requestTimeout, func(report func(string)) error {
 		id, err := strconv.ParseUint(r.URL.Query().Get("client"), 10, 64)
 		if err != nil || !s.sources.Kill(id) {

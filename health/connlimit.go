@@ -122,15 +122,13 @@ func (l *connLimiter) update(r *http.Request, change func(*trackedConn)) {
 	}
 }
 
-// wrap marks each request as in flight and passes it to handler without its body, so that no
-// handler can buffer an arbitrarily large one. The only body that is read is a switchover form.
+// wrap marks each request as in flight and passes it to handler. Only controlHandler reads a body,
+// and limits its size.
 func (l *connLimiter) wrap(handler http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		l.update(r, func(tc *trackedConn) { tc.inFlight, tc.lastActiveAt = true, time.Now() })
 		if r.ContentLength != 0 {
 			w.Header().Set("Connection", "close") // otherwise the server would read the body to find the next request
-			moveFormToQuery(w, r)
-			r.Body = http.NoBody
 		}
 		handler.ServeHTTP(w, r)
 	})

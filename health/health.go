@@ -136,17 +136,17 @@ func New(address string, build Build, sources Sources, log zerolog.Logger) *Serv
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", throttledHandler(s.healthz))
 	mux.Handle("GET /readyz", s.readyzHandler())
-	mux.Handle("GET /status", throttledHandler(s.statusJSON))
+	mux.Handle("GET /status", jsonHandler(func() any { return s.status() }))
 	mux.Handle("GET /metrics", s.metricsHandler())
 	mux.Handle("GET /{$}", throttledHandler(s.page))
 	mux.Handle("GET /live", s.liveHandler())
-	mux.Handle("GET /clients", throttledHandler(func() response { return jsonResponse(s.sources.Clients()) }))
-	mux.Handle("GET /slowlog", throttledHandler(func() response { return jsonResponse(s.sources.Slow()) }))
-	mux.HandleFunc("POST /kill", s.handleKill)
-	mux.HandleFunc("POST /switchover", s.handleSwitchover)
-	mux.HandleFunc("POST /yield", s.handleYield)
-	mux.HandleFunc("POST /reload", s.handleReload)
-	s.routes = s.limiter.wrap(mux)
+	mux.Handle("GET /clients", jsonHandler(func() any { return s.sources.Clients() }))
+	mux.Handle("GET /slowlog", jsonHandler(func() any { return s.sources.Slow() }))
+	mux.HandleFunc("POST /kill", controlHandler(s.handleKill))
+	mux.HandleFunc("POST /switchover", controlHandler(s.handleSwitchover))
+	mux.HandleFunc("POST /yield", controlHandler(s.handleYield))
+	mux.HandleFunc("POST /reload", controlHandler(s.handleReload))
+	s.routes = withVersionHeader(build.Version, s.limiter.wrap(mux))
 	return s
 }
 
@@ -175,7 +175,7 @@ func (s *Server) Run(ctx context.Context) {
 			return
 		}
 		logLimit.Event(time.Now(), "listen", err.Error(), s.log.Error()).Str("address", s.address).Str("reason", err.Error()).Str("why", err.Error()).
-			Msg("cannot listen for probes, metrics and status; free the address or change health.address (retrying)")
+			Msg("cannot listen for probes, metrics and status; free the address or change health.address, whose default port redis_exporter also uses (retrying)")
 		if first && s.sources.Occupant != nil && errors.Is(err, syscall.EADDRINUSE) {
 			if pid := s.sources.Occupant(ctx); pid != 0 {
 				s.log.Error().Int("pid", pid).Str("address", s.address).

@@ -81,7 +81,7 @@ func TestServerRetriesWhilePortIsInUse(t *testing.T) {
 	defer occupied.Close()
 	address := occupied.Addr().String()
 	_, log := startServer(t, address)
-	if line := log.waitFor(t, "retrying"); !strings.Contains(line, address) || !strings.Contains(line, "in use") {
+	if line := log.waitFor(t, "retrying"); !strings.Contains(line, address) || !strings.Contains(line, "in use") || !strings.Contains(line, "redis_exporter") {
 		t.Errorf("log line lacks the address or the cause: %s", line)
 	}
 	occupied.Close()

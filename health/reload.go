@@ -20,11 +20,7 @@ type Reload struct {
 
 // handleReload sends SIGHUP to this process. The outcome appears in /status, served by either this
 // process or the new one.
-func (s *Server) handleReload(w http.ResponseWriter, r *http.Request) {
-	if reason := nonLocalReason(r); reason != "" {
-		textResponse(http.StatusForbidden, reason).write(w)
-		return
-	}
+func (s *Server) handleReload(w http.ResponseWriter, _ *http.Request) {
 	if err := syscall.Kill(os.Getpid(), syscall.SIGHUP); err != nil {
 		textResponse(http.StatusInternalServerError, err.Error()).write(w)
 		return

@@ -7,9 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"holdfast/doctor"
@@ -35,43 +33,9 @@ const (
 	OutcomeFailed = "failed"
 )
 
-// allowedHeaders are the only headers that a state-changing request may have.
-var allowedHeaders = []string{"Accept", "Accept-Encoding", "Connection", "Content-Length", "Content-Type", "User-Agent"}
-
-// nonLocalReason returns why r does not appear to come from a program on this machine, or "" if it
-// does. Requests forwarded by a local proxy or sidecar also arrive over loopback, but most can be
-// recognized: they have extra headers, name another host, use an older protocol version or come
-// from an unusual loopback address. The same checks reject browsers.
-func nonLocalReason(r *http.Request) (reason string) {
-	host := r.Host
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	peer, _ := netip.ParseAddrPort(r.RemoteAddr)
-	from := peer.Addr().Unmap()
-	to, _ := netip.ParseAddr(strings.Trim(host, "[]"))
-	if from != netip.AddrFrom4([4]byte{127, 0, 0, 1}) && from != netip.IPv6Loopback() ||
-		!to.Unmap().IsLoopback() && !strings.EqualFold(host, "localhost") {
-		return "this request is allowed only from the machine where holdfast runs, through its loopback address"
-	}
-	for name := range r.Header {
-		if !slices.Contains(allowedHeaders, name) {
-			return "this request is not allowed from a browser or through an HTTP proxy: unexpected header " + legible.Line(name)
-		}
-	}
-	if r.URL.Host != "" || !r.ProtoAtLeast(1, 1) {
-		return "this request is not allowed through an HTTP proxy: it has an absolute URL or uses HTTP/1.0"
-	}
-	return ""
-}
-
 // handleSwitchover runs a switchover. If the HTTP client disconnects, the switchover is aborted and
 // its changes are undone.
 func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
-	if reason := nonLocalReason(r); reason != "" {
-		textResponse(http.StatusForbidden, reason).write(w)
-		return
-	}
 	opts, ifLocal, err := parseSwitchover(r)
 	if err != nil {
 		textResponse(http.StatusBadRequest, err.Error()).write(w)
@@ -108,15 +72,11 @@ func (s *Server) reportTroubles(master string, report func(string)) {
 
 // handleYield moves virtual addresses to another node. ?vip=NAME selects one instance.
 func (s *Server) handleYield(w http.ResponseWriter, r *http.Request) {
-	if reason := nonLocalReason(r); reason != "" {
-		textResponse(http.StatusForbidden, reason).write(w)
-		return
-	}
 	s.runAction(w, r, cleanupTimeout, func(report func(string)) error { return s.sources.Yield(r.Context(), r.URL.Query().Get("vip"), report) })
 }
 
 // runAction runs a state-changing action and streams its progress, one step per line. The caller
-// must have checked that the request is local.
+// must be guarded by controlHandler.
 func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.Duration, action func(report func(string)) error) {
 	s.actions.Add(1)
 	defer s.actions.Done()
@@ -147,26 +107,6 @@ func (s *Server) masterIsRemote(name string) (master string, remote bool) {
 		}
 	}
 	return "", false
-}
-
-// maxFormBytes limits the body of a switchover request.
-const maxFormBytes = 4 << 10
-
-// moveFormToQuery copies the form parameters of a local switchover request (curl -d or -F) into its
-// query. Parameters already in the query take precedence.
-func moveFormToQuery(w http.ResponseWriter, r *http.Request) {
-	if r.Method != http.MethodPost || r.URL.Path != "/switchover" || r.ContentLength > maxFormBytes || nonLocalReason(r) != "" {
-		return
-	}
-	r.Body = http.MaxBytesReader(w, r.Body, maxFormBytes)
-	_ = r.ParseMultipartForm(maxFormBytes) // also parses a URL-encoded form; any other body is ignored
-	query := r.URL.Query()
-	for name, values := range r.PostForm {
-		if !query.Has(name) {
-			query[name] = values
-		}
-	}
-	r.URL.RawQuery = query.Encode()
 }
 
 // parseSwitchover reads the switchover options from the query.
