@@ -29,6 +29,9 @@ func clientsCommand(flags *flag.FlagSet) action {
 		if !ok {
 			return exitUsage
 		}
+		if _, err := fetchStatus(ctx, target); err != nil {
+			return reportRequestError(err, out)
+		}
 		return postAndStream(ctx, target, fmt.Sprintf("/kill?client=%d", *kill), out)
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 
 	"holdfast/config"
@@ -89,8 +88,7 @@ func findRunningHoldfast(ctx context.Context, cfg *config.Config) (st runningSta
 	if err != nil {
 		return runningStatus{}, false
 	}
-	code, body, err := httpGet(ctx, "http://"+addr+"/status")
-	if err != nil || code != http.StatusOK || json.Unmarshal(body, &st) != nil || st.Masters == nil {
+	if st, err = fetchStatusAs[runningStatus](ctx, addr); err != nil {
 		return runningStatus{}, false
 	}
 	if st.Host != "" {
@@ -100,5 +98,5 @@ func findRunningHoldfast(ctx context.Context, cfg *config.Config) (st runningSta
 		host, _, _ := net.SplitHostPort(addr)
 		st.Remote = host != "localhost" && !net.ParseIP(host).IsLoopback()
 	}
-	return st, st.PID != 0 || st.Sentinels != nil
+	return st, true
 }

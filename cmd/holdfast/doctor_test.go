@@ -75,9 +75,9 @@ func TestSecondInstanceLogsPIDOfFirst(t *testing.T) {
 
 // An unrelated web server at health.address must not be mistaken for a holdfast.
 func TestDoctorDetectsOtherServerAtHealthAddress(t *testing.T) {
-	healthAddr, _ := fakeHealthServer(t, 200, `{"pid": 7}`)
+	healthAddr := serveOtherProgram(t, 200, `{"pid": 7}`)
 	p := newProcessAt(t, startCluster(t, redistest.Options{}), freeAddr(t), healthAddr, "")
-	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on "+healthAddr+" (health.address)") {
+	if _, out, _ := runCLI(t, "doctor", "-c", p.file); !strings.Contains(out, "cannot listen on "+healthAddr+" (health.address)") || !strings.Contains(out, "redis_exporter") {
 		t.Error(out)
 	}
 }

@@ -49,7 +49,7 @@ func TestReloadOfOldReleaseAsksForRestart(t *testing.T) {
 // If the old release were not recognised, doctor would report its addresses as used by another
 // program.
 func TestOldReleaseIsRecognised(t *testing.T) {
-	otherServer, _ := fakeHealthServer(t, http.StatusOK, `{"masters": []}`)
+	otherServer := serveOtherProgram(t, http.StatusOK, `{"masters": []}`)
 	for address, want := range map[string]bool{serveOldRelease(t): true, otherServer: false} {
 		if _, got := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
 			t.Errorf("findRunningHoldfast = %v, want %v", got, want)

@@ -3,12 +3,10 @@ package main
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
-	"net/http"
-	"syscall"
+	"io"
 	"time"
 
 	"holdfast/health"
@@ -26,38 +24,31 @@ Exit codes:
 
 const examplesReload = `holdfast reload -c /etc/holdfast/holdfast.yaml`
 
+const sighupHint = "holdfast: nothing was reloaded. If holdfast runs without a reachable health.address, send it SIGHUP instead: " +
+	"kill -HUP PID, or systemctl kill --kill-who=main -s HUP holdfast"
+
 // reloadCommand implements "holdfast reload".
 func reloadCommand(flags *flag.FlagSet) action {
 	resolveTarget := targetFlags(flags)
 	return func(ctx context.Context, _ string, out streams) int {
 		target, ok := resolveTarget(out)
 		if !ok {
+			fmt.Fprintln(out.err, sighupHint)
 			return exitUsage
 		}
-		body, code, ok := fetch(ctx, target, "/status", out)
-		if !ok {
+		before, err := fetchStatusAs[health.Status](ctx, target)
+		if err != nil {
+			code := reportRequestError(err, out)
+			fmt.Fprintln(out.err, sighupHint)
 			return code
 		}
-		var before health.Status
-		if err := json.Unmarshal(body, &before); err != nil {
-			fmt.Fprintf(out.err, "holdfast: unexpected response from %s; is this the health.address of a holdfast? (%v)\n", target, err)
-			return exitFailure
-		}
 		requestedAt := time.Now()
-		resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+"/reload")
-		if err != nil {
-			printUnreachable(target, err, out)
-			return exitUnreachable
-		}
-		resp.Body.Close()
-		if resp.StatusCode == http.StatusNotFound && before.Masters != nil {
+		if _, err := postControl(ctx, target, "/reload", io.Discard); errors.Is(err, errUnsupported) {
 			fmt.Fprintf(out.err, "holdfast: the version running at %s (%s) cannot reload and needs a restart; it is still serving\n",
 				target, legible.Line(before.Version))
 			return exitFailure
-		}
-		if resp.StatusCode != http.StatusAccepted {
-			fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
-			return exitFailure
+		} else if err != nil {
+			return reportRequestError(err, out)
 		}
 		return awaitReload(ctx, target, requestedAt, before.PID, out)
 	}
@@ -71,13 +62,12 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		var current health.Status
-		code, body, err := httpGet(ctx, "http://"+target+"/status")
-		if errors.Is(err, syscall.ECONNREFUSED) {
+		current, err := fetchStatusAs[health.Status](ctx, target)
+		if errors.Is(err, errNothingListens) {
 			fmt.Fprintf(out.err, "holdfast: %s stopped responding: holdfast has exited, or its health.address has changed\n", target)
 			return exitUnreachable
 		}
-		if err == nil && code == http.StatusOK && json.Unmarshal(body, &current) == nil {
+		if err == nil {
 			r := current.Reload
 			switch {
 			case current.Since.After(requestedAt) && !r.TookOver.IsZero():

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"io"
@@ -16,7 +15,7 @@ import (
 const aboutStatus = `Shows the state of a running holdfast: current problems, masters, listeners, Sentinels,
 clients and recent failovers.
 
-Exits with 0 if holdfast is ready, 1 if it is not, and 3 if it does not respond.`
+Exits with 0 if holdfast is ready, 1 if it is not, and 3 if no holdfast responds.`
 
 const examplesStatus = `holdfast status
 # Watch holdfast on another machine:
@@ -39,25 +38,23 @@ func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (stri
 		if !ok {
 			return exitUsage
 		}
-		showOnce := func(out streams) int {
-			body, code, ok := fetch(ctx, target, path, out)
-			if !ok {
-				return code
+		showOnce := func(ctx context.Context, out streams) int {
+			body, err := fetch(ctx, target, path)
+			if ctx.Err() != nil {
+				return exitFailure
+			} else if err != nil {
+				return reportRequestError(err, out)
 			}
-			var content T
-			err := json.Unmarshal(body, &content)
-			switch {
-			case err != nil:
-				err = fmt.Errorf("unexpected response from %s; is this the health.address of a holdfast? (%w)", target, err)
-			case *asJSON:
+			content, err := decodeResponse[T](target, body)
+			if err == nil && *asJSON {
 				_, err = out.out.Write(legible.JSON(body))
-			default:
+			} else if err == nil {
 				err = writeText(out.out, content)
 			}
 			if err != nil {
-				fmt.Fprintln(out.err, "holdfast:", err)
+				return reportRequestError(err, out)
 			}
-			if err != nil || healthy != nil && !healthy(content) {
+			if healthy != nil && !healthy(content) {
 				return exitFailure
 			}
 			return exitOK
@@ -65,19 +62,19 @@ func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (stri
 		if *watching {
 			return watch(ctx, out, showOnce)
 		}
-		return showOnce(out)
+		return showOnce(ctx, out)
 	}
 }
 
 const aboutReady = `Checks whether a running holdfast can serve clients. If it cannot, prints the reasons.
 
-Exits with 0 if holdfast is ready, 1 if it is not, and 3 if it does not respond.`
+Exits with 0 if holdfast is ready, 1 if it is not, and 3 if no holdfast responds.`
 
 const examplesReady = `holdfast ready -c /etc/holdfast/holdfast.yaml`
 
 const aboutHealth = `Checks whether a running holdfast is alive, regardless of Redis and the Sentinels.
 
-Exits with 0 if holdfast is alive, 1 if it is stalled, and 3 if it does not respond.`
+Exits with 0 if holdfast is alive, 1 if it is stalled, and 3 if no holdfast responds.`
 
 const examplesHealth = `holdfast health -a 127.0.0.1:9121`
 
@@ -90,16 +87,18 @@ func probeCommand(path string) func(*flag.FlagSet) action {
 			if !ok {
 				return exitUsage
 			}
-			code, body, err := httpGet(ctx, "http://"+target+path)
+			resp, err := getResponse(ctx, target, path, false)
+			if err == nil && !resp.identified {
+				_, err = fetchStatus(ctx, target)
+			}
 			if err != nil {
-				printUnreachable(target, err, out)
-				return exitUnreachable
+				return reportRequestError(err, out)
 			}
 			w, exit := out.out, exitOK
-			if code != http.StatusOK {
+			if resp.code != http.StatusOK {
 				w, exit = out.err, exitFailure
 			}
-			for line := range strings.Lines(string(body)) {
+			for line := range strings.Lines(string(resp.body)) {
 				fmt.Fprintln(w, legible.Line(strings.TrimSpace(line)))
 			}
 			return exit

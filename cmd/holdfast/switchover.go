@@ -1,18 +1,18 @@
 package main
 
 import (
-	"bufio"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
-	"net/http"
 	"net/url"
 	"os/signal"
+	"slices"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
-	"holdfast/health"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -28,6 +28,8 @@ func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Conte
 }
 
 const aboutSwitchover = `Performs a planned failover of MASTER through the holdfast that runs on this machine.
+MASTER may be omitted if holdfast has only one master.
+
 holdfast checks that a failover can succeed, holds new commands, waits until commands in
 flight have finished and the replicas have caught up, and then asks a Sentinel to fail
 over. No acknowledged write is lost, and clients notice only a pause. If the switchover
@@ -44,7 +46,7 @@ Exits with 0 if another node is now the master (with --dry-run: if the checks pa
 if not, and 3 if holdfast does not respond.`
 
 const examplesSwitchover = `# Run only the checks:
-holdfast switchover mymaster --dry-run
+holdfast switchover --dry-run
 # Promote a specific replica:
 holdfast switchover mymaster --to 10.0.0.2:6379`
 
@@ -61,6 +63,23 @@ func switchoverCommand(flags *flag.FlagSet) action {
 		if !ok {
 			return exitUsage
 		}
+		st, err := fetchStatusAs[switchoverStatus](ctx, target)
+		switch names := st.masterNames(); {
+		case master == "" && errors.Is(err, errNothingListens) && !hasTargetFlag(flags):
+			// The released exit code for a command line with neither a master nor an address.
+			fmt.Fprintf(out.err, "holdfast: missing argument MASTER, and %v\n", err)
+			return exitUsage
+		case err != nil:
+			return reportRequestError(err, out)
+		case st.PID == 0 && (*to != "" || *ifLocal):
+			fmt.Fprintf(out.err, "holdfast: the holdfast at %s is an older version that would ignore --to and --if-local; nothing was changed\n", target)
+			return exitFailure
+		case master == "" && len(names) == 1:
+			master = names[0]
+		case master == "":
+			fmt.Fprintf(out.err, "holdfast: missing argument MASTER: this holdfast has %d masters; name one of them: %s\n", len(names), legible.Line(strings.Join(names, ", ")))
+			return exitUsage
+		}
 		query := url.Values{
 			"master": {master}, "to": {*to}, "if_local": {strconv.FormatBool(*ifLocal)}, "timeout": {timeout.String()},
 			"dry_run": {strconv.FormatBool(*dryRun)}, "fence_writers": {strconv.FormatBool(*fence)},
@@ -71,30 +90,26 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	}
 }
 
-// postAndStream sends a POST request, prints the lines of the response as they arrive, and returns
-// the exit code.
-func postAndStream(ctx context.Context, target, path string, out streams) int {
-	resp, err := httpRequest(ctx, http.MethodPost, "http://"+target+path)
-	if err != nil {
-		printUnreachable(target, err, out)
-		return exitUnreachable
+// switchoverStatus is the part of the status that a switchover needs.
+type switchoverStatus struct {
+	PID     int // 0 in release 18176ed
+	Masters []struct{ Name, Role string }
+}
+
+// masterNames returns the names of the masters, including those of which only replicas are served.
+func (st switchoverStatus) masterNames() (names []string) {
+	for _, m := range st.Masters {
+		if m.Role == "replica" {
+			m.Name = strings.TrimSuffix(m.Name, "/replicas")
+		}
+		names = append(names, m.Name)
 	}
-	defer resp.Body.Close()
-	lines := bufio.NewScanner(resp.Body)
-	for lines.Scan() {
-		fmt.Fprintln(out.out, legible.Line(lines.Text()))
-	}
-	switch err := lines.Err(); {
-	case err != nil:
-		fmt.Fprintf(out.err, "holdfast: the response from %s was interrupted: %v; check the result with holdfast status\n", target, err)
-	case resp.StatusCode != http.StatusOK:
-		fmt.Fprintf(out.err, "holdfast: %s returned HTTP %d %s\n", target, resp.StatusCode, http.StatusText(resp.StatusCode))
-	case resp.Trailer.Get(health.OutcomeTrailer) == health.OutcomeFailed:
-		// The last line of the response was the error.
-	case resp.Trailer.Get(health.OutcomeTrailer) != health.OutcomeDone:
-		fmt.Fprintf(out.err, "holdfast: %s did not report whether the request succeeded\n", target)
-	default:
-		return exitOK
-	}
-	return exitFailure
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// hasTargetFlag reports whether the command line says where holdfast is.
+func hasTargetFlag(flags *flag.FlagSet) (found bool) {
+	flags.Visit(func(f *flag.Flag) { found = found || f.Name == "a" || f.Name == "c" || f.Name == "config" })
+	return found
 }

@@ -25,19 +25,18 @@ const (
 
 // watch calls show once a second until it is interrupted. On a terminal, each output replaces
 // the previous one, errors included.
-func watch(ctx context.Context, out streams, show func(streams) int) int {
+func watch(ctx context.Context, out streams, show func(context.Context, streams) int) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	tick := time.NewTicker(watchInterval)
 	defer tick.Stop()
 	for {
 		if rows := terminalHeight(out); rows == 0 {
-			show(out)
+			show(ctx, out)
 		} else {
 			var text strings.Builder
-			show(streams{&text, &text})
-			lines := strings.Split(strings.TrimRight(text.String(), "\n"), "\n")
-			lines = lines[:min(len(lines), rows)]
+			show(ctx, streams{&text, &text})
+			lines := fitLines(text.String(), rows)
 			fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
 		}
 		select {
@@ -47,6 +46,15 @@ func watch(ctx context.Context, out streams, show func(streams) int) int {
 			return exitOK
 		}
 	}
+}
+
+// fitLines splits text into at most rows lines. If it has more, the last line says how many.
+func fitLines(text string, rows int) []string {
+	lines := strings.Split(strings.TrimRight(text, "\n"), "\n")
+	if len(lines) <= rows {
+		return lines
+	}
+	return append(lines[:rows-1], fmt.Sprintf("... %d more lines; run without --watch to see them", len(lines)-rows+1))
 }
 
 // terminalHeight returns the number of rows of the terminal that out writes to, or 0 if it is not a

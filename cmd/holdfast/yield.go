@@ -30,6 +30,9 @@ func yieldCommand(flags *flag.FlagSet) action {
 		if !ok {
 			return exitUsage
 		}
+		if _, err := fetchStatus(ctx, target); err != nil {
+			return reportRequestError(err, out)
+		}
 		return postAndStream(ctx, target, "/yield?"+url.Values{"vip": {name}}.Encode(), out)
 	}
 }
