@@ -29,7 +29,9 @@ func checkHost(l *troubleList, cfg *config.Config) {
 			hint := ""
 			if errors.Is(err, syscall.EADDRINUSE) {
 				hint = "; if that is a holdfast, doctor cannot recognize or try it, because it does not respond at health.address"
-				if cfg.Health.Address == "" {
+				if key == "health.address" {
+					hint = "; no holdfast responds there, and redis_exporter has the same default port, 9121"
+				} else if cfg.Health.Address == "" {
 					hint = "; if that is a holdfast, doctor cannot recognize or try it, because health.address is empty"
 				}
 			}

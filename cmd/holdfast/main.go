@@ -46,7 +46,7 @@ func commands() []command {
 		{"health", "", "check whether a running holdfast is alive, for container health checks", aboutHealth, examplesHealth, probeCommand("/healthz")},
 		{"clients", "", "list the clients of a running holdfast, or disconnect one", aboutClients, examplesClients, clientsCommand},
 		{"slowlog", "", "list slow commands and the clients that sent them", aboutSlowlog, examplesSlowlog, slowlogCommand},
-		{"switchover", "MASTER", "make another node the Redis master without losing writes", aboutSwitchover, examplesSwitchover, switchoverCommand},
+		{"switchover", "[MASTER]", "make another node the Redis master without losing writes", aboutSwitchover, examplesSwitchover, switchoverCommand},
 		{"reload", "", "apply a new configuration or binary without disconnecting clients", aboutReload, examplesReload, reloadCommand},
 		{"yield", "[NAME]", "move virtual addresses and their clients to another node", aboutYield, examplesYield, yieldCommand},
 		{"completion", "bash|zsh|fish", "print the completion script for a shell", aboutCompletion, examplesCompletion, completionCommand},

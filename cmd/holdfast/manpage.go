@@ -87,7 +87,7 @@ Settings that replace the configuration file, or add to it.
 .SH FILES
 .TP
 .I /etc/holdfast/holdfast.yaml
-The configuration file of the systemd service.
+The configuration file of the systemd service, and the default for all commands.
 .SH SEE ALSO
 .BR redis\-server (1),
 .BR redis\-sentinel (1)

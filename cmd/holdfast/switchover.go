@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/config"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -57,7 +58,8 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	ifLocal := flags.Bool("if-local", false, "switch over only if the master runs on this machine, and otherwise exit with 0; for stop hooks")
 	dryRun := flags.Bool("dry-run", false, "run the checks without switching over")
 	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
-	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
+	var timeout config.Duration
+	flags.TextVar(&timeout, "timeout", config.Duration(30*time.Second), "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
 	return func(ctx context.Context, master string, out streams) int {
 		target, ok := resolveTarget(out)
 		if !ok {
@@ -110,6 +112,6 @@ func (st switchoverStatus) masterNames() (names []string) {
 
 // hasTargetFlag reports whether the command line says where holdfast is.
 func hasTargetFlag(flags *flag.FlagSet) (found bool) {
-	flags.Visit(func(f *flag.Flag) { found = found || f.Name == "a" || f.Name == "c" || f.Name == "config" })
+	flags.Visit(func(f *flag.Flag) { found = found || slices.Contains([]string{"a", "health", "c", "config"}, f.Name) })
 	return found
 }
