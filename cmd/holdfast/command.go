@@ -6,7 +6,11 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"reflect"
 	"strings"
+	"time"
+
+	"holdfast/config"
 )
 
 // command is a subcommand and its documentation. The exported fields are used by the completion and
@@ -31,6 +35,11 @@ func (c command) run(ctx context.Context, args []string, out streams) int {
 	flags := flag.NewFlagSet(c.Name, flag.ContinueOnError)
 	flags.SetOutput(io.Discard)
 	runAction := c.defineFlags(flags)
+	flags.VisitAll(func(f *flag.Flag) {
+		if value, ok := f.Value.(flag.Getter); ok && reflect.TypeOf(value.Get()) == reflect.TypeFor[time.Duration]() {
+			f.Value = durationFlag{value}
+		}
+	})
 	operand, err := c.parse(flags, args)
 	switch {
 	case errors.Is(err, flag.ErrHelp):
@@ -41,6 +50,19 @@ func (c command) run(ctx context.Context, args []string, out streams) int {
 		return exitUsage
 	}
 	return runAction(ctx, operand, out)
+}
+
+// durationFlag makes a duration flag accept the same forms as the configuration.
+type durationFlag struct{ flag.Value }
+
+func (f durationFlag) String() string { return fmt.Sprint(f.Value) }
+
+func (f durationFlag) Set(text string) error {
+	var d config.Duration
+	if err := d.UnmarshalText([]byte(text)); err != nil {
+		return err
+	}
+	return f.Value.Set(d.String())
 }
 
 // parse parses args into flags. Flags may come before or after the operand.

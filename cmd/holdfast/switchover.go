@@ -13,7 +13,6 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast/config"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -58,8 +57,7 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	ifLocal := flags.Bool("if-local", false, "switch over only if the master runs on this machine, and otherwise exit with 0; for stop hooks")
 	dryRun := flags.Bool("dry-run", false, "run the checks without switching over")
 	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
-	var timeout config.Duration
-	flags.TextVar(&timeout, "timeout", config.Duration(30*time.Second), "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
+	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
 	return func(ctx context.Context, master string, out streams) int {
 		target, ok := resolveTarget(out)
 		if !ok {
