@@ -53,6 +53,7 @@ sentinel:
     #cert_file: /etc/holdfast/client.pem
     #key_file: /etc/holdfast/client.key
     #server_name: sentinel.internal
+    #verify: full
   # How often each Sentinel is polled, in case one of its events is lost. 100ms to 1m.
   poll_interval: 1s
   # Timeout for one connection attempt or query to a Sentinel or node. 50ms to 1m.
@@ -82,6 +83,8 @@ redis:
     #key_file: /etc/holdfast/client.key
     # Name expected in the nodes' certificates. Default: each node's host or IP address.
     #server_name: redis.internal
+    # full: check the CA and the name. ca: accept any name, as Redis does; needs ca_file.
+    #verify: full
 
 # Addresses that applications connect to; at least one.
 listeners:

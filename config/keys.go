@@ -27,16 +27,21 @@ type KeyMaterial struct {
 	Certificate *tls.Certificate // nil if not configured
 	Authorities *x509.CertPool   // trusted CAs; nil without a CA file, in which case a TLS client uses the system roots
 	Fault       string           // error from the last attempt to reload the files; empty if it succeeded
+	Files       *TLSFiles        // the certificates in Certificate and Authorities
 
 	version string // identifies the file versions that were loaded
 }
 
-// Expires returns the expiry time of the certificate, or the zero time if there is no certificate.
+// Expires returns when the first certificate of the chain expires, or the zero time if there is no
+// certificate.
 func (m *KeyMaterial) Expires() time.Time {
 	if m.Certificate == nil {
 		return time.Time{}
 	}
-	return m.Certificate.Leaf.NotAfter
+	if m.Files == nil { // not loaded by Keys
+		return m.Certificate.Leaf.NotAfter
+	}
+	return firstExpiry(m.Files.Chain)
 }
 
 // newKeys loads the files. It accepts an expired certificate: some peers do not check expiry, and
@@ -105,7 +110,7 @@ func (k *Keys) publish(m *KeyMaterial, log zerolog.Logger) {
 
 // withError returns a copy of m, without a version, whose Fault is reason.
 func (m *KeyMaterial) withError(reason string) *KeyMaterial {
-	return &KeyMaterial{Certificate: m.Certificate, Authorities: m.Authorities, Fault: reason}
+	return &KeyMaterial{Certificate: m.Certificate, Authorities: m.Authorities, Files: m.Files, Fault: reason}
 }
 
 // read returns the key material to use, reloading the files if they have changed.
@@ -114,16 +119,24 @@ func (k *Keys) read() *KeyMaterial {
 	if version == before.version {
 		return before
 	}
-	m := &KeyMaterial{version: version}
+	files := &TLSFiles{CertFile: k.certFile, CAFile: k.caFile}
+	m := &KeyMaterial{Files: files, version: version}
 	var err error
 	if k.certFile != "" {
 		m.Certificate, err = readKeyPair(k.certFile, k.keyFile)
 	}
 	if k.caFile != "" && err == nil {
-		m.Authorities, err = readCAPool(k.caFile)
+		files.Authorities, err = readAuthorities(k.caFile)
 	}
 	if err != nil {
 		return before.withError(err.Error()) // has no version, so the next poll reads the files again
+	}
+	if k.certFile != "" {
+		files.Chain = parseChain(m.Certificate)
+	}
+	if k.caFile != "" {
+		m.Authorities = poolOf(files.Authorities)
+		_, files.Issuer = m.Path(files.Chain)
 	}
 	return m
 }

@@ -25,8 +25,19 @@ type ClientTLS struct {
 	KeyFile    string `yaml:"key_file"`    // PEM private key for CertFile
 	ServerName string `yaml:"server_name"` // name to verify; empty means the announced or dialed host
 
+	Verify Verification `yaml:"verify"` // what is checked in a server's certificate; empty means full
+
 	conf *clientTLSState // set during validation
 }
+
+// Verification says what is checked in the certificate of a node or Sentinel.
+type Verification string
+
+// Values of ClientTLS.Verify.
+const (
+	VerifyFull Verification = "full" // the chain, the validity period, the usage and the name; the default
+	VerifyCA   Verification = "ca"   // the same without the name, as Redis and Sentinel check each other
+)
 
 // clientTLSState is the runtime state built from a ClientTLS.
 type clientTLSState struct {
@@ -66,16 +77,20 @@ func (t ClientTLS) For(addr string) *tls.Config {
 	}
 	c := t.conf.Clone()
 	c.RootCAs = t.conf.keys.Current().Authorities
-	if c.ServerName = t.ServerName; c.ServerName != "" {
-		return c
+	hosts := []string{t.ServerName}
+	if t.ServerName == "" {
+		hosts = t.hosts(addr)
 	}
-	hosts := t.hosts(addr)
-	if c.ServerName = hosts[0]; len(hosts) > 1 {
-		// crypto/tls checks only one name, so verifyAny replaces its verification. VerifyConnection
-		// is also called for resumed sessions.
+	c.ServerName = hosts[0] // also sent to the server (SNI), and the key of the session cache
+	if t.Verify == VerifyCA {
+		hosts = nil
+	}
+	if len(hosts) != 1 {
+		// crypto/tls checks exactly one name, so verifyServer replaces its verification.
+		// VerifyConnection is also called for resumed sessions.
 		roots := c.RootCAs
 		c.InsecureSkipVerify = true
-		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyAny(s.PeerCertificates, roots, hosts) }
+		c.VerifyConnection = func(s tls.ConnectionState) error { return verifyServer(s.PeerCertificates, roots, hosts) }
 	}
 	return c
 }
@@ -94,17 +109,14 @@ func (t ClientTLS) hosts(addr string) (hosts []string) {
 	return hosts
 }
 
-// verifyAny verifies a server's chain as crypto/tls does, but for any of several hosts.
-func verifyAny(chain []*x509.Certificate, roots *x509.CertPool, hosts []string) error {
+// verifyServer verifies a server's chain as crypto/tls does, but for any of several hosts. Without
+// hosts, it accepts any name.
+func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, hosts []string) error {
 	if len(chain) == 0 {
 		return errors.New("the server presented no certificate")
 	}
-	opts := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, cert := range chain[1:] {
-		opts.Intermediates.AddCert(cert)
-	}
-	_, err := chain[0].Verify(opts)
-	if err == nil && !slices.ContainsFunc(hosts, func(host string) bool { return chain[0].VerifyHostname(host) == nil }) {
+	_, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: poolOf(chain[1:])}) // requires server usage by default
+	if err == nil && len(hosts) > 0 && !slices.ContainsFunc(hosts, func(host string) bool { return chain[0].VerifyHostname(host) == nil }) {
 		err = x509.HostnameError{Certificate: chain[0], Host: hosts[0]}
 	}
 	if err != nil {
@@ -130,15 +142,11 @@ func readKeyPair(cert, key string) (*tls.Certificate, error) {
 }
 
 func readCAPool(file string) (*x509.CertPool, error) {
-	data, err := readConfiguredFile(file, maxFileSize)
+	authorities, err := readAuthorities(file)
 	if err != nil {
 		return nil, err
 	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(data) {
-		return nil, fmt.Errorf("%s contains no PEM certificate", file)
-	}
-	return pool, nil
+	return poolOf(authorities), nil
 }
 
 // checkServerTLS checks that the configured files can be loaded.
@@ -155,6 +163,12 @@ func (ld *loader) checkClientTLS(key string, t *ClientTLS) {
 			ld.errorf(key+".enabled", "must be true, or the other keys of %s have no effect", key)
 		}
 		return
+	}
+	if t.Verify != "" {
+		checkOneOf(ld, key+".verify", &t.Verify, VerifyFull, VerifyCA)
+	}
+	if t.Verify == VerifyCA && t.CAFile == "" {
+		ld.errorf(key+".verify", "ca needs %s.ca_file, because with the system's CAs it would accept the certificate of any public server; set ca_file to the CA that signed the servers' certificates", key)
 	}
 	caOK, pairOK := ld.checkCAFile(key+".ca_file", t.CAFile), ld.checkKeyPair(key, t.CertFile, t.KeyFile, false)
 	if !caOK || !pairOK {

@@ -1,9 +1,6 @@
 package doctor
 
-import (
-	"cmp"
-	"time"
-)
+import "cmp"
 
 // checkProcess reports troubles of the holdfast process itself.
 func (s Snapshot) checkProcess(l *troubleList) {
@@ -62,34 +59,5 @@ func (s Snapshot) checkListeners(l *troubleList) {
 		default:
 			l.add("listener-unbound", listener.Master, listener.Address, "listener %s is not bound yet", listener.Address).markUnready()
 		}
-	}
-}
-
-// checkCertificates checks the listeners' certificates and holdfast's client certificates.
-func (s Snapshot) checkCertificates(l *troubleList) {
-	for _, listener := range s.Proxy.Listeners {
-		if listener.TLS != nil {
-			s.checkCertificate(l, listener.Address, "listener "+listener.Address+": the", listener.TLS.Expires, listener.TLS.Fault)
-		}
-	}
-	for _, c := range s.Sentinel.Certificates {
-		s.checkCertificate(l, c.Key, c.Key+": holdfast's client", c.Expires, c.Fault)
-	}
-}
-
-// expiryWarnPeriod is how long before its expiry a certificate is reported.
-const expiryWarnPeriod = 7 * 24 * time.Hour
-
-func (s Snapshot) checkCertificate(l *troubleList, about, subject string, expires time.Time, loadErr string) {
-	expiry := expires.UTC().Format("2006-01-02 15:04 MST")
-	switch left := expires.Sub(s.Now); {
-	case expires.IsZero():
-	case left <= 0:
-		l.add("certificate-expired", "", about, "%s TLS certificate expired at %s; replace the file (no reload is needed)", subject, expiry)
-	case left < expiryWarnPeriod:
-		l.add("certificate-expires", "", about, "%s TLS certificate expires at %s; replace the file (no reload is needed)", subject, expiry)
-	}
-	if loadErr != "" {
-		l.add("certificate-unusable", "", about, "%s TLS certificate changed on disk but cannot be loaded, so the previous one stays in use: %s", subject, loadErr)
 	}
 }

@@ -50,6 +50,9 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	poller.Poll(ctx)
 	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Listeners: cfg.Listeners}
 	s.Proxy = idleProxyStats(cfg, s.Sentinel)
+	if keys := cfg.Handover.Keys(); keys != nil {
+		s.Handover = keys.Current()
+	}
 	for _, listener := range cfg.Listeners {
 		s.resolvedAddrs = append(s.resolvedAddrs, resolveListenAddr(ctx, listener.Address, time.Duration(cfg.Sentinel.Timeout)))
 	}
@@ -80,7 +83,7 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 		}
 		if listener.TLS.On() {
 			if keys, err := listener.TLS.Keys(); err == nil { // the files were readable a moment ago
-				l.TLS = &proxy.TLS{Expires: keys.Current().Expires()}
+				l.TLS = &proxy.TLS{Expires: keys.Current().Expires(), Files: keys.Current().Files}
 			}
 		}
 		st.Listeners = append(st.Listeners, l)

@@ -54,6 +54,8 @@ type NodePoller struct {
 	authPassthrough map[string]bool // masters with a listener that leaves authentication to Redis
 	masters         func() []sentinel.MasterStats
 	last            atomic.Pointer[[]Node]
+
+	group *sentinel.Group // set by UseDialerOf
 }
 
 const pollInterval = 10 * time.Second
@@ -80,9 +82,10 @@ func NewNodePoller(masters func() []sentinel.MasterStats, cfg *config.Config) *N
 }
 
 // UseDialerOf makes p connect to nodes the way group does, which knows the names that they
-// announce. It must be called before Run.
+// announce, and makes each poll update the certificates in the Stats of group. It must be called
+// before Run.
 func (p *NodePoller) UseDialerOf(group *sentinel.Group) *NodePoller {
-	p.servers = group.Nodes()
+	p.servers, p.group = group.Nodes(), group
 	return p
 }
 
@@ -106,6 +109,9 @@ func (p *NodePoller) Run(ctx context.Context) {
 
 // Poll polls every node once.
 func (p *NodePoller) Poll(ctx context.Context) {
+	if p.group != nil {
+		p.group.InspectCertificates(ctx)
+	}
 	var nodes []Node
 	for _, m := range p.masters() {
 		v := m.View

@@ -73,6 +73,8 @@ type Snapshot struct {
 	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil if unknown
 	Unreplicated map[string]uint64 // writes recently refused for lack of replicas, by master
 
+	Handover *config.KeyMaterial // nil without a handover section
+
 	resolvedAddrs []string // set by Examine: the addresses that Listeners would bind
 }
 

@@ -2,6 +2,7 @@ package health
 
 import (
 	"context"
+	"crypto/x509"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -59,6 +60,8 @@ func healthyFixture() *fixture {
 		Events: map[string]uint64{"+switch-master": 3}, Disbelieved: map[string]uint64{"older epoch": 1},
 	}}
 	f.sentinel.Certificates = []sentinel.Certificate{{Key: "redis.tls", Expires: farFuture}, {Key: "sentinel.tls"}}
+	chain := []*x509.Certificate{{NotAfter: farFuture}}
+	f.sentinel.Servers = []sentinel.ServerCertificates{{Address: newMaster, Master: "mymaster", Chain: chain}, {Address: f.sentinel.Sentinels[0].Address, Chain: chain}}
 	f.proxy = proxy.Stats{
 		Totals: proxy.Totals{Clients: 31, Upstreams: 31, Shared: 1, Connections: 4000, TurnedAway: 2, Bounds: []proxy.Bound{{Name: "clients", Key: "limits.max_clients", Used: 31, Limit: 10000}}},
 		Listeners: []proxy.ListenerStats{{Address: "0.0.0.0:6379", Master: "mymaster", Mode: "dedicated", Clients: 31, Bound: true, TLS: &proxy.TLS{Failed: 3, Last: "remote error: tls: bad certificate", Expires: farFuture},

@@ -57,6 +57,8 @@ type Sources struct {
 	// Listeners are the configured listeners. If nil, listeners that need no authentication are not
 	// reported.
 	Listeners []config.Listener
+	// Handover has the certificates for connections to other holdfasts. It may be nil.
+	Handover *config.Keys
 	// LostLines returns the number of log lines dropped since startup. It may be nil.
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats
@@ -90,6 +92,13 @@ func (src Sources) nodes() []doctor.Node {
 		return nil
 	}
 	return src.Nodes()
+}
+
+func (src Sources) handover() *config.KeyMaterial {
+	if src.Handover == nil {
+		return nil
+	}
+	return src.Handover.Current()
 }
 
 func (src Sources) lostLines() uint64 {

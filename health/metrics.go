@@ -66,8 +66,17 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, s := range sentinelStats.Sentinels {
 		out.sentinel(s)
 	}
-	for _, c := range sentinelStats.Certificates {
-		out.certificate(c.Expires, c.Fault, "key", c.Key)
+	for _, c := range snap.CertificateSources() {
+		switch { // out.listeners reports a listener's certificate
+		case c.Node != "":
+			out.certificateExpiry(c.Expires(), "node", c.Node)
+		case c.Sentinel != "":
+			out.certificateExpiry(c.Expires(), "sentinel", c.Sentinel)
+		case strings.HasSuffix(c.Key, "ca_file"): // an error in it counts for its section
+			out.certificateExpiry(c.Expires(), "key", c.Key)
+		case c.Key != "":
+			out.certificate(c.Expires(), c.Fault, "key", c.Key)
+		}
 	}
 	relayed := 0
 	for _, n := range proxyStats.Via {
@@ -199,10 +208,14 @@ func (out metricSink) listeners(st proxy.Stats) {
 	}
 }
 
-func (out metricSink) certificate(expires time.Time, loadErr string, labels ...string) {
+func (out metricSink) certificateExpiry(expires time.Time, labels ...string) {
 	if !expires.IsZero() {
-		out.gauge("tls_certificate_expiry_timestamp_seconds", "Unix time when a certificate expires. For a client certificate, the key label is its configuration key.", unixSeconds(expires), labels...)
+		out.gauge("tls_certificate_expiry_timestamp_seconds", "Unix time when the first certificate of a listener, a node, a Sentinel or a configuration key expires.", unixSeconds(expires), labels...)
 	}
+}
+
+func (out metricSink) certificate(expires time.Time, loadErr string, labels ...string) {
+	out.certificateExpiry(expires, labels...)
 	out.gauge("tls_certificate_faulty", "1 if a renewed certificate cannot be loaded and the previous one is still in use.", boolToFloat(loadErr != ""), labels...)
 }
 

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/netip"
@@ -24,6 +25,8 @@ type Servers struct {
 	// OnUnreachable, if set, is called when a dial to addr fails, and repeatedly while it gets no
 	// response. It must not block.
 	OnUnreachable func(addr string)
+
+	adjustTLS func(*tls.Config) // see PeerCertificates; may be nil
 }
 
 // The kernel retransmits a lost SYN only after a second (RFC 6298, section 2). A single attempt

@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
@@ -32,6 +33,7 @@ func (s Servers) ExplainNoReply(err error) error {
 	e := &noReplyError{err: err, text: StripAddrs(err).Error(), usesTLS: s.TLS.Enabled}
 	var headerErr tls.RecordHeaderError
 	var invalid x509.CertificateInvalidError
+	var wrongName x509.HostnameError
 	switch {
 	case !s.TLS.Enabled && IsConnClosed(err):
 		e.text = "connection closed before any reply"
@@ -47,13 +49,41 @@ func (s Servers) ExplainNoReply(err error) error {
 	case IsUnreachable(err), errors.As(err, &headerErr):
 		e.hint = fmt.Sprintf(" (does the server use TLS? see %s)", s.Key)
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && invalid.Cert != nil:
-		e.text = fmt.Sprintf("the server's certificate or a CA certificate has expired or is not yet valid: it is valid from %s to %s", // Go's own message includes the current time
-			invalid.Cert.NotBefore.Format(time.RFC3339), invalid.Cert.NotAfter.Format(time.RFC3339))
+		e.text = describeValidity(invalid.Cert)
+	case errors.As(err, &wrongName) && wrongName.Certificate != nil:
+		e.text = s.describeWrongName(wrongName) // not a hint, because it is certain
 	}
 	if s.TLS.Enabled {
 		e.text = "TLS: " + e.text
 	}
 	return e
+}
+
+// describeValidity replaces Go's message for a certificate outside its validity period, which
+// includes the current time.
+func describeValidity(cert *x509.Certificate) string {
+	kind, problem := "the server's certificate", "has expired; renew it"
+	if cert.IsCA {
+		kind = "the CA certificate"
+	}
+	if time.Now().Before(cert.NotBefore) {
+		problem = "is not yet valid; check the clocks"
+	}
+	return fmt.Sprintf("%s %.200q, which is valid from %s to %s, %s", kind, cert.Subject, cert.NotBefore.Format(time.RFC3339), cert.NotAfter.Format(time.RFC3339), problem)
+}
+
+// describeWrongName explains a certificate that is not valid for the server's name, with the
+// settings that would accept it.
+func (s Servers) describeWrongName(e x509.HostnameError) string {
+	setting := s.Key + ".verify: ca"
+	if s.TLS.CAFile == "" {
+		setting += " and " + s.Key + ".ca_file"
+	}
+	other := "set " + s.Key + ".server_name to a name in the certificate"
+	if len(e.Certificate.DNSNames)+len(e.Certificate.IPAddresses) == 0 {
+		other = "issue a certificate with a subject alternative name"
+	}
+	return fmt.Sprintf("%.300s; set %s to verify the CA but not the name, or %s", e, setting, other)
 }
 
 // Hint returns the advice that ExplainNoReply added to err, or "".
@@ -81,6 +111,12 @@ func WithoutHint(err error) error {
 func IsTLSFailure(err error) bool {
 	var e *noReplyError
 	return errors.As(err, &e) && e.usesTLS
+}
+
+// IsCertificateError reports whether text, which is that of an error from this package, says that
+// either side may have rejected the other's certificate.
+func IsCertificateError(text string) bool {
+	return strings.HasPrefix(text, "TLS: ") && strings.Contains(text, "certificate")
 }
 
 // StripAddrs removes the addresses that package net adds to an error. They include the local port,

@@ -95,6 +95,9 @@ func (s Servers) WithConn(ctx context.Context, addr string, login config.Login, 
 func (s Servers) NewConn(ctx context.Context, conn net.Conn, addr string) (*Conn, error) {
 	c := &Conn{Conn: conn, servers: s, ctx: context.Background()}
 	if conf := s.TLS.For(addr); conf != nil {
+		if s.adjustTLS != nil {
+			s.adjustTLS(conf)
+		}
 		tlsConn := tls.Client(conn, conf)
 		if err := tlsConn.HandshakeContext(ctx); err != nil {
 			return nil, s.ExplainNoReply(err)

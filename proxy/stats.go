@@ -204,6 +204,8 @@ type TLS struct {
 	Last    string    `json:"last_failure,omitempty"`
 	Expires time.Time `json:"certificate_expires"`
 	Fault   string    `json:"certificate_fault,omitempty"` // why a renewed certificate cannot be used
+
+	Files *config.TLSFiles `json:"-"`
 }
 
 // MasterStats is the data path's state and statistics for one master, in addition to its View.

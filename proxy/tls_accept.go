@@ -145,6 +145,6 @@ func (a *tlsAcceptor) stats() *TLS {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	st, certs := a.failures, a.keys.Current()
-	st.Expires, st.Fault = certs.Expires(), certs.Fault
+	st.Expires, st.Fault, st.Files = certs.Expires(), certs.Fault, certs.Files
 	return &st
 }

@@ -31,6 +31,8 @@ type Group struct {
 	peerUpdates    chan peerUpdate
 	reviewRequests chan struct{}              // a Sentinel failed to reply, or the addresses of a name changed
 	watchers       atomic.Pointer[[]*watcher] // replaced only by Run's goroutine
+
+	serverCertificates atomic.Pointer[[]ServerCertificates] // replaced by InspectCertificates
 }
 
 // New returns a Group. masters maps the name of each master to track to the login for its nodes,
@@ -93,6 +95,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		g.trackers[name] = newTracker(name, opts, probe, demote, g.pollNow, log)
 		g.trackers[name].prober = p
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
+		g.trackers[name].sentinelTLSError = g.sentinelTLSError
 	}
 	return g
 }
@@ -204,7 +207,10 @@ func (g *Group) Stats() Stats {
 	}
 	for _, key := range slices.Sorted(maps.Keys(g.tlsKeys)) {
 		loaded := g.tlsKeys[key].Current()
-		s.Certificates = append(s.Certificates, Certificate{Key: key, Expires: loaded.Expires(), Fault: loaded.Fault})
+		s.Certificates = append(s.Certificates, Certificate{Key: key, Expires: loaded.Expires(), Fault: loaded.Fault, Files: loaded.Files})
+	}
+	if servers := g.serverCertificates.Load(); servers != nil {
+		s.Servers = *servers
 	}
 	return s
 }

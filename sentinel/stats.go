@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/config"
 	"holdfast/durations"
 )
 
@@ -18,14 +19,18 @@ type Stats struct {
 	Deputies  []*View         // the current View of each ReplicaSelector
 
 	Certificates []Certificate // holdfast's own; empty without TLS
+
+	Servers []ServerCertificates // result of the last Group.InspectCertificates, sorted by address
 }
 
 // Certificate describes the TLS files for connections to Sentinels or nodes: holdfast's certificate
 // and the authorities that it trusts.
 type Certificate struct {
 	Key     string    `json:"key"`              // configuration section: sentinel.tls or redis.tls
-	Expires time.Time `json:"expires,omitzero"` // expiry time; omitted if there is none
+	Expires time.Time `json:"expires,omitzero"` // first expiry in the chain; omitted if there is none
 	Fault   string    `json:"fault,omitempty"`  // why the current files cannot be loaded; the previous ones stay in use
+
+	Files *config.TLSFiles `json:"-"`
 }
 
 // SentinelStats describes one Sentinel.

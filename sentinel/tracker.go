@@ -22,7 +22,8 @@ type Tracker struct {
 	demote func(ctx context.Context, d demotion) demotionResult // returns within a bounded time
 	poll   func()                                               // polls all Sentinels; does not block
 
-	hasPendingEvents func() bool // reports whether a Sentinel has sent data that run has not processed
+	hasPendingEvents func() bool   // reports whether a Sentinel has sent data that run has not processed
+	sentinelTLSError func() string // see Group.sentinelTLSError; may be nil
 	catchUpTimeouts  atomic.Uint64
 	skipCatchUpUntil atomic.Int64 // CatchUp does not wait before this time, in Unix nanoseconds
 
@@ -109,7 +110,13 @@ func (t *Tracker) Name() string { return t.name }
 func (t *Tracker) View() *View { return t.current.Load() }
 
 // Reason returns the reason for the current state. View.Reason is the one the View began with.
-func (t *Tracker) Reason() string { return cmp.Or(t.snapshot.Load().Reason, t.View().Reason) }
+func (t *Tracker) Reason() string {
+	reason := cmp.Or(t.snapshot.Load().Reason, t.View().Reason)
+	if t.View().Master == "" && t.sentinelTLSError != nil {
+		reason += t.sentinelTLSError()
+	}
+	return reason
+}
 
 // DownAfter returns how long the Sentinels take to notice that the master is down.
 func (t *Tracker) DownAfter() time.Duration { return t.snapshot.Load().DownAfter }

@@ -91,7 +91,7 @@ func TestTargetForms(t *testing.T) {
 }
 
 func TestFlagsAloneServeReloadAndSwitchOver(t *testing.T) {
-	c := startCluster(t, redistest.Options{Password: "p@ss"})
+	c := startCluster(t, redistest.Options{Password: "p@ss", Replicas: 1})
 	addr, health := freeAddr(t), freeAddr(t)
 	flags := []string{"--sentinel", "redis+sentinel://:p%40ss@" + strings.Join(c.SentinelAddrs(), ",") + "/" + c.MasterName(), "--listen", "redis://" + addr, "--health", health}
 	h := startReady(t, rig.Options{ConfigFile: "unused", HealthAddr: health, Prepare: func(cmd *exec.Cmd) { cmd.Args = append(cmd.Args[:1], flags...) }})

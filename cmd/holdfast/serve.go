@@ -102,7 +102,7 @@ func serve(ctx context.Context, in configInput, out streams) int {
 	healthServer := health.New(cfg.Health.Address, b, health.Sources{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: newSwitchoverFunc(group, p),
 		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners,
-		Yield: mig.yield, Moves: mig.stats,
+		Yield: mig.yield, Moves: mig.stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
 		Occupant: func(ctx context.Context) int { return runningHoldfastPID(ctx, cfg) },
 	}, log)

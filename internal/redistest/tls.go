@@ -31,7 +31,7 @@ func wrapClientTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
 	}
-	return tls.Client(nc, &tls.Config{RootCAs: TLS.Pool(), ServerName: "localhost"})
+	return tls.Client(nc, &tls.Config{InsecureSkipVerify: true}) // tests also give servers invalid certificates
 }
 
 // wrapServerTLS wraps nc in a TLS server if TLS is set.
