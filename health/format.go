@@ -28,6 +28,14 @@ func formatSeconds(seconds float64) string {
 	return strconv.Itoa(int(d/day)) + "d" + strconv.Itoa(int(hours%day/time.Hour)) + "h"
 }
 
+// formatLatency formats one of the figures of l, or returns "-" if no command was timed.
+func formatLatency(l Latency, seconds float64) string {
+	if l.Commands == 0 {
+		return "-"
+	}
+	return formatSeconds(seconds)
+}
+
 // formatAgo formats how long ago at was, or returns "never" for the zero time.
 func formatAgo(now, at time.Time) string {
 	if at.IsZero() {
@@ -105,6 +113,8 @@ func (st *Status) Summary() string {
 		return "not ready"
 	case len(st.NotReady) > 0:
 		return "partly serving"
+	case st.hasSilentMaster():
+		return "serving, but a master is not replying"
 	case st.needsAttention():
 		return "serving, with troubles"
 	}

@@ -25,7 +25,7 @@ const latencySamples = 60
 type sample struct {
 	answered, bytes uint64
 	waiting         int             // clients waiting at the end of the interval
-	p99             time.Duration   // latency across all masters
+	p99             time.Duration   // latency across all masters; 0 if no command was timed
 	latencies       []latencyCounts // by master; nil in samples older than latencySamples
 }
 
@@ -82,6 +82,10 @@ func cumulativeSample(st proxy.Stats) (total sample) {
 func (h *history) add(s sample) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	// The event loops publish their timings later than their counts, so a sample can miss them.
+	if n := len(h.samples); n > 0 && s.p99 == 0 && s.answered > 0 {
+		s.p99 = h.samples[n-1].p99
+	}
 	if len(h.samples) == maxSamples {
 		h.samples = slices.Delete(h.samples, 0, 1)
 	}
@@ -119,8 +123,9 @@ func (h *history) latency(master int) Latency {
 // Plot is one graph on the status page.
 type Plot struct {
 	Title     string
-	Now, Most string // the latest and the highest value, formatted
+	Now, Most string // the latest and the highest value, formatted; "" if there is no measurement
 	Points    string // SVG polyline points, maxSamples wide and plotHeight high
+	Path      string // the same points as SVG path data, with gaps where nothing was measured
 }
 
 const plotHeight = 40
@@ -133,23 +138,40 @@ func (h *history) plots() []Plot {
 	if len(samples) < 2 {
 		return nil
 	}
+	formatNanos := func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }
 	return []Plot{
-		newPlot("commands per second", samples, func(s sample) uint64 { return s.answered }, formatCount),
-		newPlot("p99 latency", samples, func(s sample) uint64 { return uint64(s.p99) }, func(n uint64) string { return formatSeconds(time.Duration(n).Seconds()) }),
-		newPlot("traffic per second", samples, func(s sample) uint64 { return s.bytes }, formatBytes),
-		newPlot("clients waiting", samples, func(s sample) uint64 { return uint64(s.waiting) }, formatCount),
+		newPlot("commands per second", samples, func(s sample) (uint64, bool) { return s.answered, true }, formatCount),
+		newPlot("p99 latency", samples, func(s sample) (uint64, bool) { return uint64(s.p99), s.p99 > 0 }, formatNanos),
+		newPlot("traffic per second", samples, func(s sample) (uint64, bool) { return s.bytes, true }, formatBytes),
+		newPlot("clients waiting", samples, func(s sample) (uint64, bool) { return uint64(s.waiting), true }, formatCount),
 	}
 }
 
-func newPlot(title string, samples []sample, value func(sample) uint64, format func(uint64) string) Plot {
+// newPlot plots the samples. Those for which value reports no measurement leave a gap.
+func newPlot(title string, samples []sample, value func(sample) (n uint64, measured bool), format func(uint64) string) Plot {
 	peak := uint64(0)
 	for _, s := range samples {
-		peak = max(peak, value(s))
+		n, _ := value(s)
+		peak = max(peak, n)
 	}
-	var points strings.Builder
+	plot := Plot{Title: title}
+	var points []string
+	var path strings.Builder
 	for i, s := range samples {
-		height := float64(value(s)) / float64(max(peak, 1)) * (plotHeight - 2)
-		fmt.Fprintf(&points, "%d,%.1f ", maxSamples-len(samples)+i, plotHeight-1-height)
+		n, measured := value(s)
+		if !measured {
+			plot.Now = ""
+			continue
+		}
+		height := float64(n) / float64(max(peak, 1)) * (plotHeight - 2)
+		point := fmt.Sprintf("%d,%.1f", maxSamples-len(samples)+i, plotHeight-1-height)
+		if plot.Now == "" {
+			path.WriteString("M" + point) // and a line to itself, so that a single point is visible
+		}
+		path.WriteString("L" + point)
+		points = append(points, point)
+		plot.Now, plot.Most = format(n), format(peak)
 	}
-	return Plot{Title: title, Now: format(value(samples[len(samples)-1])), Most: format(peak), Points: strings.TrimSpace(points.String())}
+	plot.Points, plot.Path = strings.Join(points, " "), path.String()
+	return plot
 }

@@ -53,7 +53,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 		out.commands(withDeprecatedHolds(m))
 		out.connections(m)
 	}
-	sentinelStats := snap.Sentinel
+	sentinelStats := withoutStale(snap.Sentinel)
 	for _, m := range sentinelStats.Masters {
 		out.master(m)
 		out.replicas(m)
@@ -268,13 +268,18 @@ func (out metricSink) master(m sentinel.MasterStats) {
 	labels, v := []string{"master", m.View.Name}, m.View
 	out.masterState(v)
 	out.gauge("master_epoch", "Epoch of the Sentinel configuration that names the current master.", float64(v.Epoch), labels...)
-	out.gauge("master_proven", "1 if holdfast has verified the master's role: the node itself replied role:master.", boolToFloat(v.Proven), labels...)
+	out.gauge("master_proven", "1 if holdfast has verified the master's role: the node itself replied role:master, and still replies.", boolToFloat(v.Proven), labels...)
 	if !v.Since.IsZero() {
 		out.gauge("master_state_since_timestamp_seconds", "Unix time when the master's state last changed.", unixSeconds(v.Since), labels...)
 	}
 	out.counter("master_views_total", "Changes of the master's state, epoch or address.", m.Views, labels...)
-	out.gauge("master_replicas", "Replicas of the master that the Sentinels know.", float64(len(m.Replicas)), labels...)
-	out.gauge("master_attached_replicas", "Connected replicas, as reported by the master.", float64(m.AttachedReplicas), labels...)
+	out.gauge("master_silent", "1 if the master did not reply to the last role check.", boolToFloat(m.Silent), labels...)
+	if !m.Stale.List {
+		out.gauge("master_replicas", "Replicas of the master that the Sentinels know. Absent while no Sentinel reports them.", float64(len(m.Replicas)), labels...)
+	}
+	if !m.Stale.Attached {
+		out.gauge("master_attached_replicas", "Connected replicas, as reported by the master. Absent while it does not report them.", float64(m.AttachedReplicas), labels...)
+	}
 	out.gauge("master_sentinels_known", "Sentinels that monitor the master, including unreachable ones.", float64(m.KnownSentinels), labels...)
 	out.gauge("master_sentinels_answering", "Reachable Sentinels that monitor the master.", float64(m.SightedSentinels), labels...)
 	out.gauge("master_sentinels_needed", "Sentinels that must be reachable for a failover to be possible.", float64(m.NeededSentinels), labels...)
@@ -315,17 +320,20 @@ func (out metricSink) sentinel(s sentinel.SentinelStats) {
 	labels := []string{"sentinel", s.Address}
 	out.gauge("sentinel_up", "1 if the Sentinel replied to the last poll.", boolToFloat(s.Connected), labels...)
 	out.gauge("sentinel_subscribed", "1 if holdfast is subscribed to the Sentinel's events.", boolToFloat(s.Subscribed), labels...)
-	out.gauge("sentinel_tilt", "1 if the Sentinel is in TILT mode, in which it takes no action.", boolToFloat(s.Tilt), labels...)
+	out.gauge("sentinel_tilt", "1 if the Sentinel is known to be in TILT mode, in which it takes no action.", boolToFloat(s.Tilt), labels...)
 	out.counter("sentinel_polls_total", "Successful polls of the Sentinel.", s.Polls, labels...)
 	out.counter("sentinel_errors_total", "Failed polls and subscriptions of the Sentinel.", s.ErrorCount, labels...)
 	out.counter("sentinel_events_total", "Events received from the Sentinel.", s.Events, labels...)
 	if !s.LastHeard.IsZero() {
 		out.gauge("sentinel_last_heard_timestamp_seconds", "Unix time of the last reply or event from the Sentinel.", unixSeconds(s.LastHeard), labels...)
 	}
+	if !s.Connected {
+		return // its reports are out of date
+	}
 	for _, r := range s.Masters {
-		out.gauge("sentinel_knows_master", "1 if the Sentinel monitors a master with this name.", boolToFloat(r.Known), "sentinel", s.Address, "master", r.Name)
+		out.gauge("sentinel_knows_master", "1 if the Sentinel monitors a master with this name. Absent while it does not reply.", boolToFloat(r.Known), "sentinel", s.Address, "master", r.Name)
 		if r.Known {
-			out.gauge("sentinel_master_epoch", "Configuration epoch that the Sentinel reports for the master. The address label is the master address that it reports.", float64(r.Epoch),
+			out.gauge("sentinel_master_epoch", "Configuration epoch that the Sentinel reports for the master. The address label is the master address that it reports. Absent while it does not reply.", float64(r.Epoch),
 				"sentinel", s.Address, "master", r.Name, "address", r.Address)
 		}
 	}

@@ -20,7 +20,9 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"formatAgo": formatAgo, "formatElapsed": formatElapsed, "formatSeconds": formatSeconds, "formatCount": formatCount, "formatBytes": formatBytes, "orDash": orDash, "countRefused": countRefused,
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
 	"formatClients": formatClients, "formatListener": formatListener, "plural": plural[int], "formatReadCount": Master.formatReadCount,
-	"formatAmount": formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
+	"replicaClass": replicaClass, "staleReplicasNote": Master.staleReplicasNote, "formatSilence": formatSilence,
+	"formatCommands": func(n uint64) string { return plural(n, "command") },
+	"formatAmount":   formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
 	"latestFirst": func(f []Failover) []Failover {
@@ -59,18 +61,22 @@ func (st *Status) CSSClass() string {
 	switch {
 	case len(st.NotReady) > 0:
 		return "bad"
-	case st.needsAttention():
+	case st.needsAttention(), st.hasSilentMaster():
 		return "odd"
 	}
 	return "good"
 }
 
-// CSSClass returns the class for the master's state: "good" or "bad".
+// CSSClass returns the class for the master's state: "good", "odd" (commands are forwarded, but it
+// does not reply) or "bad".
 func (m Master) CSSClass() string {
-	if m.isServing() {
-		return "good"
+	switch {
+	case !m.isServing():
+		return "bad"
+	case m.Silent:
+		return "odd"
 	}
-	return "bad"
+	return "good"
 }
 
 // ClientGroup counts either the clients on shared connections or those pinned for one reason.

@@ -51,7 +51,7 @@ type Master struct {
 	Epoch     uint64             `json:"epoch"`                // epoch of the Sentinel configuration that names this master
 	Address   string             `json:"address"`              // empty until a Sentinel configuration has been accepted
 	RunID     string             `json:"run_id,omitempty"`     // run ID of the Redis process whose role was verified
-	Proven    bool               `json:"proven"`               // true if the node itself has replied role:master to holdfast
+	Proven    bool               `json:"proven"`               // true if the node itself has replied role:master to holdfast, and still replies
 	Reason    string             `json:"reason"`               // reason for the current state
 	Since     time.Time          `json:"since"`                // when the state last changed or, if the master is not served, when the outage began
 	LastProbe string             `json:"last_probe,omitempty"` // result of the last role probe
@@ -62,6 +62,12 @@ type Master struct {
 	Restarts  uint64             `json:"restarts"`          // restarts of the master without a failover
 	Losses    uint64             `json:"losses"`            // restarts that came back with an older or empty data set
 	Failovers []Failover         `json:"failovers"`
+
+	Silent    bool           `json:"silent"`              // true if the node did not reply to the last role probe
+	LastReply time.Time      `json:"last_reply,omitzero"` // when the node last replied to a role probe
+	DownAt    time.Time      `json:"down_at,omitzero"`    // while it is silent, when a quorum of Sentinels is expected to consider it down
+	Outlook   string         `json:"outlook,omitempty"`   // while it is silent or too few Sentinels reply, what the Sentinels will do and when, as text
+	Stale     sentinel.Stale `json:"stale"`               // observations that are out of date because their source does not reply
 
 	Latency Latency           `json:"latency"`
 	Traffic proxy.MasterStats `json:"traffic"`
@@ -97,7 +103,7 @@ type Step struct {
 // status builds the current Status from s.sources.
 func (s *Server) status() *Status {
 	snap := s.snapshot()
-	now, sentinelStats, proxyStats := snap.Now, snap.Sentinel, snap.Proxy
+	now, sentinelStats, proxyStats := snap.Now, withoutStale(snap.Sentinel), snap.Proxy
 	host, _ := os.Hostname()
 	st := &Status{
 		Build: s.build, Host: host, PID: os.Getpid(), Now: now, Since: processStartedAt, Uptime: now.Sub(processStartedAt).Seconds(),
@@ -107,7 +113,7 @@ func (s *Server) status() *Status {
 	}
 	st.Certificates, st.Reload = nonNil(sentinelStats.Certificates), s.sources.reload()
 	for i, traffic := range proxyStats.Masters {
-		m := masterStatus(sentinelStats, withDeprecatedHolds(traffic))
+		m := masterStatus(now, sentinelStats, withDeprecatedHolds(traffic))
 		m.Latency = s.statsHistory.latency(i)
 		st.Masters = append(st.Masters, m)
 	}
@@ -130,7 +136,7 @@ func nonNil[T any](l []T) []T {
 }
 
 // masterStatus combines the Sentinel and proxy statistics of one master.
-func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
+func masterStatus(now time.Time, stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 	proxyStats.Carried = nonNil(proxyStats.Carried)
 	m := Master{
 		Name: proxyStats.Name, Role: "master", State: sentinel.Unknown.String(), Traffic: proxyStats,
@@ -153,6 +159,8 @@ func masterStatus(stats sentinel.Stats, proxyStats proxy.MasterStats) Master {
 		m.Since = s.Unserved
 	}
 	m.LastProbe, m.LastProof = s.LastProbe, s.LastProof
+	m.Silent, m.LastReply, m.Stale = s.Silent, s.Reached, s.Stale
+	m.DownAt, m.Outlook = s.Detection.DownAt, outlook(now, s, proxyStats.MaxWait)
 	m.Sentinels = SentinelCounts{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
 	m.Attached, m.Restarts, m.Losses = s.AttachedReplicas, s.Reboots, s.Losses
 	m.Replicas = nonNil(truncateReplicas(s.Replicas))
@@ -186,6 +194,11 @@ func failoverSteps(f sentinel.Failover) (steps []Step) {
 
 // isServing reports whether commands are being forwarded to the master.
 func (m Master) isServing() bool { return m.State == sentinel.Serving.String() }
+
+// hasSilentMaster reports whether any master did not reply to its last probe.
+func (st *Status) hasSilentMaster() bool {
+	return slices.ContainsFunc(st.Masters, func(m Master) bool { return m.Silent })
+}
 
 // Moved reports whether the failover ended with a different master.
 func (f Failover) Moved() bool { return f.From != f.To }

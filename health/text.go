@@ -7,7 +7,9 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 	"text/tabwriter"
+	"time"
 
 	"holdfast/legible"
 	"holdfast/proxy"
@@ -37,8 +39,18 @@ func (st *Status) WriteText(w io.Writer) error {
 	}
 	printf("\nmaster\tstate\tnode\tepoch\tsince\tSentinels\treplicas\tclients waiting")
 	for _, m := range st.Masters {
-		printf("%s\t%s\t%s\t%d\t%s\t%s\t%d\t%d", m.Name, m.State, orDash(m.Address), m.Epoch,
-			formatAgo(st.Now, m.Since), st.formatSentinels(m), len(m.Replicas), m.Traffic.Waiting)
+		printf("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d", m.Name, m.State, orDash(m.Address), m.formatEpoch(),
+			formatAgo(st.Now, m.Since), st.formatSentinels(m), m.formatReplicaCount(), m.Traffic.Waiting)
+	}
+	for _, m := range st.Masters {
+		if m.Silent {
+			printf("  %s: %s %s.", m.Name, m.Address, formatSilence(st.Now, m))
+		}
+		if m.Outlook != "" {
+			for sentence := range strings.SplitAfterSeq(m.Outlook, ". ") {
+				printf("  %s: %s", m.Name, strings.TrimSpace(sentence))
+			}
+		}
 	}
 	st.writeReplicas(printf)
 	printf("\nlistener\tmaster\tmode\tclients\tstate")
@@ -65,6 +77,22 @@ func (st *Status) WriteText(w io.Writer) error {
 	return out.Flush()
 }
 
+// formatEpoch formats the epoch, or returns "-" if no configuration has been accepted.
+func (m Master) formatEpoch() string {
+	if m.Address == "" {
+		return "-"
+	}
+	return fmt.Sprint(m.Epoch)
+}
+
+// formatSilence says for how long a silent master has not replied.
+func formatSilence(now time.Time, m Master) string {
+	if m.LastReply.IsZero() {
+		return "has not replied yet"
+	}
+	return "has not replied for " + formatElapsed(now, m.LastReply)
+}
+
 // formatSentinels describes how many of the Sentinels that monitor m are reachable.
 func (st *Status) formatSentinels(m Master) string {
 	if m.Role == "replica" { // the Sentinels are counted in the row of its master
@@ -85,7 +113,7 @@ func (st *Status) writeLatency(printf func(string, ...any)) {
 	printf("\nlatency\tp50\tp99\tp50 at node\tp99 at node\tcommands timed in the last minute")
 	for _, m := range st.Masters {
 		l := m.Latency
-		printf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatSeconds(l.Half), formatSeconds(l.Most), formatSeconds(l.NodeHalf), formatSeconds(l.NodeMost), formatCount(l.Commands))
+		printf("%s\t%s\t%s\t%s\t%s\t%s", m.Name, formatLatency(l, l.Half), formatLatency(l, l.Most), formatLatency(l, l.NodeHalf), formatLatency(l, l.NodeMost), formatCount(l.Commands))
 	}
 }
 

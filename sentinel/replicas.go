@@ -21,7 +21,7 @@ type Replica struct {
 	Flags    string  `json:"flags"`          // flags from Sentinel, such as slave or s_down
 	Role     string  `json:"role"`           // role that the node reports; an old master reports master for a while after a failover
 	Master   string  `json:"master"`         // the master that it replicates from; "" if unknown
-	LinkUp   bool    `json:"link_up"`        // whether its link to that master is up
+	LinkUp   bool    `json:"link_up"`        // whether its link to that master is known to be up
 	Offset   int64   `json:"offset"`         // replication offset that it has applied
 	Lag      int64   `json:"lag"`            // bytes by which it trails the master; -1 if unknown
 	Behind   float64 `json:"behind"`         // seconds by which it trails the master, based on an acknowledgement that can be a second old
@@ -29,6 +29,8 @@ type Replica struct {
 	Priority int     `json:"priority"`       // replica-priority: the lowest is promoted first, and 0 is never promoted
 
 	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "" if it is eligible
+
+	LinkUnknown bool `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
 
 	announced string // host:port as it announces itself
 }
@@ -82,10 +84,7 @@ const (
 // criteria of sentinelSelectSlave to the Sentinel's own information, which is refreshed every ten
 // seconds.
 func (r *report) ineligibleReason(fields map[string]string, priority int) string {
-	age := func(field string) time.Duration {
-		ms, _ := strconv.ParseInt(fields[field], 10, 64)
-		return time.Duration(min(ms, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
-	}
+	age := func(field string) time.Duration { return parseMillis(fields[field]) }
 	switch flags := fields["flags"]; {
 	case hasFlag(flags, "s_down"), hasFlag(flags, "o_down"), hasFlag(flags, "disconnected"):
 		return "is not replying to the Sentinels"
@@ -145,22 +144,32 @@ func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
 	return n
 }
 
-// currentReplicas returns the replicas of the accepted master, as listed by a reachable Sentinel,
-// or else by the one that replied last.
-func (m *stateMachine) currentReplicas() []Replica {
-	var source report
+// replicaSource returns the report that lists the replicas of the accepted master: that of a
+// reachable Sentinel, or else of the one that replied last.
+func (m *stateMachine) replicaSource() (source report) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
 		r := m.sentinels[addr].report
 		if r.hasConfig(masterConfig{m.addr, m.epoch}) && !m.foreign[addr] && (source.via == "" || !m.isRecent(source) && r.receivedAt.After(source.receivedAt)) {
 			source = r
 		}
 	}
+	return source
+}
+
+// hasMasterInfo reports whether the accepted master's last verification included its INFO.
+func (m *stateMachine) hasMasterInfo() bool {
+	return m.verified.addr == m.addr && m.verified.runID != ""
+}
+
+// currentReplicas returns the last that is known about the replicas of the accepted master, however
+// old. See Stale.
+func (m *stateMachine) currentReplicas() []Replica {
 	// Sentinel may list a replica both by address and by name; the entry with the higher offset
 	// is current.
-	all := slices.CompactFunc(slices.Clone(source.replicas), func(a, b Replica) bool { return a.Address == b.Address })
+	all := slices.CompactFunc(slices.Clone(m.replicaSource().replicas), func(a, b Replica) bool { return a.Address == b.Address })
 	// Right after a failover, the list may still be that of the previous master.
 	all = slices.DeleteFunc(all, func(r Replica) bool { return r.Address == m.addr })
-	if m.verified.addr != m.addr || m.verified.runID == "" { // the master has reported nothing but its role
+	if !m.hasMasterInfo() { // the master has reported nothing but its role
 		return all
 	}
 	for i := range all {

@@ -29,6 +29,7 @@ type report struct {
 	tilt          bool   // the Sentinel is in TILT mode: it distrusts its clock and does not act
 	quorum        int
 	downAfter     time.Duration // down-after-milliseconds
+	pings         pingTimes
 	replicas      []Replica
 	peers         []member // the other Sentinels that it knows
 	noPeers       bool     // it knows no other Sentinel
@@ -65,6 +66,7 @@ func (r *report) parseMaster(fields map[string]string) {
 	if ms, err := strconv.ParseInt(fields["down-after-milliseconds"], 10, 64); err == nil {
 		r.downAfter = time.Duration(min(ms, int64(time.Hour/time.Millisecond))) * time.Millisecond
 	}
+	r.pings = parsePingTimes(fields)
 	r.flags, r.failoverState = fields["flags"], fields["failover-state"]
 	if r.failoverState == "none" {
 		r.failoverState = ""

@@ -42,13 +42,13 @@ type SentinelStats struct {
 	Subscribed bool      `json:"subscribed"`            // whether holdfast receives its events
 	Since      time.Time `json:"since,omitzero"`        // when connected last changed
 	LastHeard  time.Time `json:"last_heard,omitzero"`   // time of the last reply or event
-	Tilt       bool      `json:"tilt"`                  // whether it is in TILT mode, in which it takes no action
+	Tilt       bool      `json:"tilt"`                  // whether it is known to be in TILT mode, in which it takes no action
 	Error      string    `json:"error,omitempty"`       // why polls currently fail or are incomplete
 	EventError string    `json:"event_error,omitempty"` // why events are not received
 	Polls      uint64    `json:"polls"`                 // number of successful polls
 	ErrorCount uint64    `json:"errors"`                // number of failed polls and subscriptions
 	Events     uint64    `json:"events"`
-	Masters    []Report  `json:"says"` // its latest report on each master, sorted by name
+	Masters    []Report  `json:"says"` // its latest report on each master, sorted by name; out of date unless connected
 
 	// Deprecated: use ErrorCount.
 	Errors uint64 `json:"-"`
@@ -74,7 +74,7 @@ func (s SentinelStats) Seen() string {
 }
 
 // Names returns the masters that the Sentinel reports, with their addresses and epochs, as one
-// line.
+// line. The reports of a Sentinel that no longer replies are marked as old.
 func (s SentinelStats) Names() (list string) {
 	for i, r := range s.reports() {
 		if i > 0 {
@@ -85,6 +85,12 @@ func (s SentinelStats) Names() (list string) {
 			continue
 		}
 		list += fmt.Sprintf("%s %s in epoch %d", r.Name, cmp.Or(r.Address, "-"), r.Epoch)
+		if hasFlag(r.Flags, "s_down") {
+			list += " is down"
+		}
+	}
+	if list != "" && !s.Connected {
+		return "unknown (last report: " + list + ")"
 	}
 	return cmp.Or(list, "-")
 }
@@ -134,6 +140,10 @@ type MasterStats struct {
 	Replicas         []Replica
 	AttachedReplicas int    // as reported by the master
 	Candidate        string // the replica selected by the current failover
+
+	Silent    bool      // the last probe of the master got no reply
+	Stale     Stale     // what is out of date in Replicas and AttachedReplicas
+	Detection Detection // set while Silent
 
 	Offset    int64     // master_repl_offset at LastProof
 	Keys      int64     // number of keys at LastProof; -1 if unknown
@@ -199,6 +209,9 @@ func (m *stateMachine) stats() *MasterStats {
 		Reached:          m.lastReplyAt,
 		Suspected:        m.suspectedAt,
 		Replicas:         m.currentReplicas(),
+		Silent:           m.isMasterSilent(),
+		Stale:            m.stale(),
+		Detection:        m.detection(t),
 		Failovers:        slices.Clone(m.history),
 		Views:            m.counts.Views, Moves: m.counts.Moves, Moving: m.counts.MoveDurations, Interruptions: m.counts.Interruptions,
 		Reboots: m.lineage.Restarts, Losses: m.lineage.Losses, Doubts: m.counts.Doubts,

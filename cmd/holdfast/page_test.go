@@ -26,6 +26,22 @@ func (p *process) startLoad(t *testing.T, clients int) {
 	}
 }
 
+// wantArrowAt checks that the arrow from holdfast points at the box of the node with the address.
+func (b *browser) wantArrowAt(address string) {
+	b.Helper()
+	got := b.eval(`(() => {
+		const line = document.querySelectorAll(".arrow i")[1].getBoundingClientRect();
+		const [x, y] = line.width > line.height ? [line.right + 15, line.top] : [line.left, line.bottom + 15];
+		return [...document.querySelectorAll(".topology .box")].find((box) => {
+			const r = box.getBoundingClientRect();
+			return r.left <= x && x <= r.right && r.top <= y && y <= r.bottom;
+		})?.querySelector("b").innerText;
+	})()`)
+	if got != address {
+		b.Errorf("the arrow points at %v, want the master %s", got, address)
+	}
+}
+
 // In a real browser, the status page updates live and preserves the scroll position and focus. Use
 // -pictures DIR to save screenshots.
 func TestPageUpdatesLiveInABrowser(t *testing.T) {
@@ -34,13 +50,16 @@ func TestPageUpdatesLiveInABrowser(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}})
+	c := redistest.New(t, redistest.Options{MasterName: "Orders-eu", Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}})
 	p := startProcess(t, c, "hold: {max_wait: 5m}\n")
 	p.awaitReadyz(t, 200, "ready")
 	p.startLoad(t, 50)
 	b := openBrowser(t, "http://"+p.health+"/")
 	b.awaitText("50 clients")
+	b.await(`document.querySelector("h2").innerText === "Orders-eu"`) // innerText has the letter case that is displayed
+	b.await(`document.body.innerText.split("replica, linked").length === 3`)
 	b.setViewport(1100, "dark")
+	b.wantArrowAt(c.Nodes[0].Addr)
 	b.screenshot("before")
 
 	b.setViewport(390, "light")
@@ -62,6 +81,10 @@ func TestPageUpdatesLiveInABrowser(t *testing.T) {
 	c.Nodes[0].Kill() // the master
 	b.awaitText("50 waiting")
 	b.awaitText("master-unserved")
+	b.awaitText("no failover is possible")
+	b.awaitText("p99 latency: not measured")
+	b.wantArrowAt(c.Nodes[0].Addr)
+	b.await(`document.querySelectorAll(".replicas .box").length === 2 && !document.querySelector(".replicas .good")`)
 	wantTableUnchanged()
 	b.screenshot("during")
 
