@@ -119,6 +119,8 @@ func syntaxError(err error, text string) error {
 		problem = "found a tab, which YAML does not allow here; replace it with spaces"
 	case strings.ContainsRune(lines[i], utf8.RuneError):
 		problem = "found a character that is not in UTF-8; save the file as UTF-8"
+	case strings.HasPrefix(strings.TrimSpace(lines[i]), "```"):
+		problem = "found a Markdown code fence; remove the lines with ```"
 	case mentions("control characters"):
 		problem = "found an invisible control character; remove it, or save the file as UTF-8"
 	case mentions("cannot start any token"), mentions("alphabetic or numeric"), mentions("tag "), mentions("comment or line break"):

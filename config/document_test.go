@@ -73,6 +73,7 @@ func TestDamagedFilesNameTheLineAndTheCause(t *testing.T) {
 	for _, c := range []struct{ old, new, line, cause string }{
 		{"sentinel:", "\tsentinel:", "line 2", "tab"},
 		{"# comment", "\tlog:", "line 1", "tab"},
+		{"# comment", "```yaml", "line 1", "Markdown"},
 		{"redis:", "\t\nredis:", "line 5", "tab"},
 		{"    master", "\tmaster", "line 9", "tab"},
 		{`"pässword"`, "@hunter2", "line 6", "put quotes"},

@@ -256,7 +256,7 @@ func TestTLSFromVariablesAlone(t *testing.T) {
 	const pem = "testdata/tls.pem"
 	c, err := Parse(nil, env{
 		"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_SENTINEL_TLS": "yes", "HOLDFAST_SENTINEL_TLS_SERVER_NAME": "sentinel.internal",
-		"HOLDFAST_REDIS_TLS_CA_FILE": pem, "HOLDFAST_REDIS_TLS_CERT_FILE": pem, "HOLDFAST_REDIS_TLS_KEY_FILE": pem,
+		"HOLDFAST_REDIS_TLS_VERIFY": "CA", "HOLDFAST_REDIS_TLS_CA_FILE": pem, "HOLDFAST_REDIS_TLS_CERT_FILE": pem, "HOLDFAST_REDIS_TLS_KEY_FILE": pem,
 		"HOLDFAST_LISTEN": "rediss://127.0.0.1", "HOLDFAST_LISTEN_TLS_CERT_FILE": pem, "HOLDFAST_LISTEN_TLS_KEY_FILE": pem, "HOLDFAST_LISTEN_TLS_CLIENT_CA_FILE": pem,
 	}.get)
 	if err != nil {
@@ -265,7 +265,7 @@ func TestTLSFromVariablesAlone(t *testing.T) {
 	if conf := c.Sentinel.TLS.For("s1:26379"); conf == nil || conf.ServerName != "sentinel.internal" {
 		t.Errorf("TLS to Sentinels: %+v", conf)
 	}
-	if conf := c.Redis.TLS.For("r1:6379"); conf == nil || conf.RootCAs == nil || conf.GetClientCertificate == nil {
+	if conf := c.Redis.TLS.For("r1:6379"); conf == nil || conf.RootCAs == nil || conf.GetClientCertificate == nil || c.Redis.TLS.Verify != VerifyCA {
 		t.Errorf("TLS to nodes: %+v", conf)
 	}
 	if got := c.Listeners[0].TLS; got != (ServerTLS{pem, pem, pem}) {
