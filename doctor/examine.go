@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -48,7 +49,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	waitForDiscovery(ctx, group, 2*time.Duration(cfg.Sentinel.Timeout)+settleTime)
 	poller := NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
 	poller.Poll(ctx)
-	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Listeners: cfg.Listeners}
+	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Config: cfg, Listeners: cfg.Listeners}
 	s.Proxy = idleProxyStats(cfg, s.Sentinel)
 	if keys := cfg.Handover.Keys(); keys != nil {
 		s.Handover = keys.Current()
@@ -144,8 +145,9 @@ func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Conf
 			l.add("sentinel-is-holdfast", "", s.Address, "%s is the Sentinel endpoint of a holdfast, which names only its own listeners and reports no failovers; list only real Sentinels in sentinel.addresses", s.Address)
 		}
 		if err != nil && strings.HasPrefix(err.Error(), "NOPERM") {
-			l.add("rights-missing", master, s.Address, "Sentinel %s: user %s lacks an ACL permission that \"holdfast switchover\" needs (%v)", s.Address, cfg.Sentinel.Username, err).
-				withCommand("%s ACL SETUSER %s '+sentinel|ckquorum' '+sentinel|failover'", redisCLI(s.Address), cfg.Sentinel.Username)
+			trouble := l.add("rights-missing", master, s.Address, "Sentinel %s: user %s lacks an ACL permission that \"holdfast switchover\" needs (%v); grant it as a user that may run ACL SETUSER",
+				s.Address, cmp.Or(cfg.Sentinel.Username, "default"), err)
+			suggestSwitchoverRights(trouble, cfg.Sentinel, s.Address)
 		}
 	}
 }
@@ -171,7 +173,7 @@ func (p *NodePoller) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
 					return err
 				}
 				if result, err := reply.Text(); err == nil && result != "OK" {
-					addPromotionForbidden(l, n.Master, n.Address, fmt.Sprintf("their ACL user %s may not run %s; grant it that command", user, strings.Join(command, " ")))
+					addPromotionForbidden(l, n.Master, n.Address, fmt.Sprintf("their ACL user %s may not run %s; grant it that command, and save the change (ACL SAVE, or CONFIG REWRITE without an aclfile)", user, strings.Join(command, " ")))
 					return nil
 				}
 			}

@@ -3,7 +3,7 @@ package doctor
 import (
 	"cmp"
 	"fmt"
-	"net"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -74,9 +74,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels because it could not verify the node's role: %s", v.Name, m.LastProbe)
 	}
 	if !m.Unserved.IsZero() && s.Now.Sub(m.Unserved) > m.DownAfter+maxFailoverDuration {
-		l.add("master-stuck", v.Name, "", "master %s has been unavailable for longer than a failover takes, and may not recover automatically (%s); "+
-			"start %s again, or force a failover", v.Name, reason, cmp.Or(v.Master, "the Redis nodes and the Sentinels")).
-			withCommand("%s SENTINEL FAILOVER %s", s.sentinelCLI(v.Name), v.Name)
+		s.suggestFailover(l.add("master-stuck", v.Name, "", "master %s has been unavailable for longer than a failover takes, and may not recover automatically (%s)", v.Name, reason), m)
 	}
 }
 
@@ -119,6 +117,16 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 // isDown reports whether the Sentinels consider a replica down.
 func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
 
+// isEligible reports whether the Sentinels would promote r. That does not depend on its link, which
+// is down in every failover after a crash.
+func isEligible(r sentinel.Replica) bool {
+	return !isDown(r) && r.Priority != 0 && r.Refused == "" && r.Role != "master"
+}
+
+func listsReplica(replicas []sentinel.Replica, addr string) bool {
+	return slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return r.Address == addr })
+}
+
 // ReplicaProblem returns a short reason why r is not replicating normally and so could not take
 // over as master, or "" if it is. It does not consider r.Priority or r.Refused.
 func ReplicaProblem(r sentinel.Replica) string {
@@ -145,49 +153,77 @@ const maxCheckedReplicas = 100
 // reconfigures the old master after ten seconds.
 const failoverSettleTime = 12 * time.Second
 
-// justFailedOver reports whether a failover finished within failoverSettleTime.
+// justFailedOver reports whether the master changed within failoverSettleTime. A failover that kept
+// the master does not count, because the Sentinels may abandon one after another.
 func (s Snapshot) justFailedOver(m sentinel.MasterStats) bool {
-	n := len(m.Failovers)
-	return n > 0 && m.View.Serving() && s.Now.Sub(m.Failovers[n-1].Served) < failoverSettleTime
+	return m.View.Serving() && slices.ContainsFunc(m.Failovers, func(f sentinel.Failover) bool { return f.Moved() && s.Now.Sub(f.Served) < failoverSettleTime })
+}
+
+// isMasterUp reports whether replicas are expected to be linked to the master. That includes a
+// master that answers, and is not served only during yet another attempt at a failover.
+func (s Snapshot) isMasterUp(m sentinel.MasterStats) bool {
+	return m.View.Serving() || !m.Affirmed.IsZero() && s.keepsAbandoning(m)
+}
+
+// listedReplicas returns m.Replicas, which come from one Sentinel, and the replicas that are down
+// and that only other Sentinels still list.
+func (s Snapshot) listedReplicas(m sentinel.MasterStats) []sentinel.Replica {
+	replicas := slices.Clone(m.Replicas[:min(len(m.Replicas), maxCheckedReplicas)])
+	for _, report := range s.trustedReports(m) {
+		for _, r := range report.Replicas {
+			if len(replicas) < maxCheckedReplicas && report.Address == m.View.Master && isDown(r) && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
+				replicas = append(replicas, r)
+			}
+		}
+	}
+	return replicas
 }
 
 // checkReplicas reports each replica that could not take over, and a master for which none could.
 func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
-	name, replicas := m.View.Name, m.Replicas[:min(len(m.Replicas), maxCheckedReplicas)]
 	if m.View.Master == "" || s.justFailedOver(m) {
 		return
 	}
-	ready, promotable := 0, 0
-	for _, r := range replicas {
-		if r.Priority != 0 {
-			promotable++
+	if !s.noSentinelAnswers(m) { // otherwise the list and its flags are out of date
+		replicas := s.listedReplicas(m)
+		for _, r := range replicas {
+			s.checkReplica(l, m, r)
 		}
-		if ReplicaProblem(r) == "" && r.Priority != 0 && r.Refused == "" {
-			ready++
-		}
-		s.checkReplica(l, m, r)
+		s.checkPromotion(l, m, replicas)
 	}
-	switch {
-	case len(replicas) == 0 && s.anySentinelReportsDown(name):
-		// Sentinels cannot discover replicas of a master that they cannot reach.
-	case len(replicas) == 0 && m.AttachedReplicas > 0:
-		l.add("promotion-impossible", name, "", "master %s has %s, but the Sentinels list none, so a failover from %s may be impossible; Sentinels discover a new replica within 10 s, but do not list one with replica-announced no",
-			name, countOf(m.AttachedReplicas, "replica"), m.View.Master).
-			withCommand("redis-cli -h REPLICA CONFIG SET replica-announced yes")
-	case len(replicas) == 0:
-		trouble := l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; add a replica", name, m.View.Master)
-		if m.View.Serving() { // otherwise the address may not be a master
-			trouble.withCommand("redis-cli -h REPLICA REPLICAOF %s", hostPortArgs(m.View.Master))
-		}
-	case promotable == 0:
-		l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; give at least one a priority above 0", name, m.View.Master).
-			withCommand("%s CONFIG SET replica-priority 100", redisCLI(replicas[0].Address))
-	case ready == 0:
-		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)",
-			name, countOf(len(replicas), "replica"), m.View.Master, replicas[0].Address, cmp.Or(replicas[0].Refused, ReplicaProblem(replicas[0]), "has replica-priority 0"))
-	}
-	if m.View.Serving() {
+	if s.isMasterUp(m) {
 		s.checkAcknowledge(l, m)
+	}
+}
+
+// checkPromotion reports a master that none of its replicas could replace.
+func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replicas []sentinel.Replica) {
+	name, masterUp := m.View.Name, s.isMasterUp(m)
+	switch {
+	case slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return isEligible(r) && (!masterUp || ReplicaProblem(r) == "") }):
+	case len(replicas) == 0 && s.anySentinelReports(name, "_down"):
+		// Sentinels cannot discover replicas of a master that they cannot reach.
+	case len(replicas) == 0 && !masterUp:
+		l.add("promotion-impossible", name, "", "the Sentinels know no replica of master %s, so no failover from %s is possible", name, m.View.Master)
+	case len(replicas) == 0 && m.AttachedReplicas > 0:
+		l.add("promotion-impossible", name, "", "master %s has %s, but the Sentinels list none, so a failover from %s may be impossible; Sentinels discover a new replica within 10 s, but do not list one with replica-announced no in its configuration",
+			name, countOf(m.AttachedReplicas, "replica"), m.View.Master).
+			withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
+	case len(replicas) == 0:
+		l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; start a new, empty node with replicaof in its configuration file", name, m.View.Master)
+	case !slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return r.Priority != 0 }):
+		trouble := l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; give at least one a priority above 0", name, m.View.Master)
+		// If the master is down, this replica is promoted at once, so it must have the most data.
+		if best := slices.MaxFunc(replicas, func(a, b sentinel.Replica) int { return cmp.Compare(a.Offset, b.Offset) }); !isDown(best) && best.Role != "master" {
+			s.suggestSetting(trouble, m, "replica-priority", "100", best.Address)
+		}
+	default:
+		r := replicas[0]
+		reason := cmp.Or(r.Refused, ReplicaProblem(r), "has replica-priority 0")
+		if isDown(r) && s.findNode(r.Address).errorReply() != "" {
+			reason = "answers with an error"
+		}
+		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)", name, countOf(len(replicas), "replica"), m.View.Master, r.Address, reason)
 	}
 }
 
@@ -225,18 +261,26 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 			}
 			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; start the missing replicas, or lower acknowledge",
 				listener.Address, countOf(required, "replica"), name, countOf(linked, "linked replica"), consequence).
-				withCommand("%s INFO replication", redisCLI(m.View.Master))
+				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 		case linked == required && refuses:
 			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
 				listener.Address, name, countOf(required, "replica"), linked-1)
 		case prioritiesDiffer && 0 < n && n < len(m.Replicas):
-			l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and only %d must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes; "+
-				"give all replicas the same replica-priority", listener.Address, name, n).
-				withCommand("redis-cli -h REPLICA CONFIG SET replica-priority 100")
+			trouble := l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and only %d must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes; "+
+				"give all replicas the same replica-priority", listener.Address, name, n)
+			var addrs []string
+			for _, r := range m.Replicas {
+				if r.Priority != 100 && !isDown(r) {
+					addrs = append(addrs, r.Address)
+				}
+			}
+			if s.isStable(m) { // priorities decide the result of a failover
+				s.suggestSetting(trouble, m, "replica-priority", "100", addrs...)
+			}
 		case unlisted > 0 && 0 < n && n < linked:
 			l.add("acknowledge-unequal", name, listener.Address, "listener %s: master %s has %s of unknown priority that the Sentinels do not list (replica-announced no), so a failover may promote a replica that lacks confirmed writes (acknowledge); "+
-				"announce all replicas and give them the same replica-priority", listener.Address, name, countOf(unlisted, "replica")).
-				withCommand("redis-cli -h REPLICA CONFIG SET replica-announced yes")
+				"set replica-announced yes and the same replica-priority on all replicas, and in their configuration files", listener.Address, name, countOf(unlisted, "replica")).
+				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 		}
 	}
 }
@@ -247,8 +291,8 @@ const maxLagBytes = 64 << 20
 // currentAddress detects a stale Sentinel entry. It returns the address under which the same node
 // is now known, or "" if there is none.
 func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
-	switch i := slices.IndexFunc(m.Replicas, func(o sentinel.Replica) bool { return o.RunID == r.RunID && o.LinkUp }); {
-	case r.LinkUp || r.RunID == "":
+	switch i := slices.IndexFunc(m.Replicas, func(o sentinel.Replica) bool { return o.RunID == r.RunID && o.LinkUp && o.Address != r.Address }); {
+	case r.LinkUp && (!isDown(r) || r.Sync != "") || r.RunID == "": // a Sentinel keeps the last link status of a replica that is down
 		return ""
 	case r.RunID == m.View.RunID:
 		return m.View.Master
@@ -261,29 +305,31 @@ func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
 // checkReplica reports the troubles of one replica.
 func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentinel.Replica) {
 	name, reason := m.View.Name, ReplicaProblem(r)
+	n, masterUp := s.findNode(r.Address), s.isMasterUp(m)
 	switch currentAddr := currentAddress(m, r); {
 	case currentAddr != "":
-		l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node's address is now %s, so after promoting it they would make it a replica of itself; reset each Sentinel in turn to remove the old address", r.Address, name, currentAddr).
-			withCommand("%s SENTINEL RESET %s", s.sentinelCLI(name), name)
-	case isDown(r) && r.LinkUp:
-		l.add("replica-down", name, r.Address, "replica %s of %s is linked to the master but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
+		trouble := l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node's address is now %s, so after promoting it they would make it a replica of itself", r.Address, name, currentAddr)
+		s.suggestReset(trouble, m, r.Address)
+	case isDown(r) && n.errorReply() != "":
+		l.add("replica-down", name, r.Address, "replica %s of %s is running, but the Sentinels consider it down and cannot promote it, because it answers with an error: %s", r.Address, name, n.errorReply())
+	case isDown(r) && (masterUp && r.LinkUp && r.Sync == "online" || n.answered()):
+		l.add("replica-down", name, r.Address, "replica %s of %s is running but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
 	case isDown(r):
-		l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it or, if it is gone permanently, reset each Sentinel in turn", r.Address, name).
-			withCommand("%s SENTINEL RESET %s", s.sentinelCLI(name), name)
-	case !m.View.Serving():
+		s.suggestReset(l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name), m, r.Address)
+	case !masterUp:
 		// Without a master no replica is linked, so this is not the replica's problem.
 	case r.Sync != "" && r.Sync != "online":
 		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot be promoted until it has finished", r.Address, name, reason)
 	case !r.LinkUp && r.Sync == "online":
 		l.add("replica-lagging", name, r.Address, "replica %s of %s %s; check whether it hangs, and its network link to the master", r.Address, name, reason)
 	case !r.LinkUp && r.Role != "master":
-		if n := s.findNode(r.Address); n.Stranger == m.View.Master {
-			l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master, which refuses its login (%s); set the replica's masterauth to the master's password", r.Address, name, n.Estrange).
-				withCommand("%s CONFIG SET masterauth PASSWORD", redisCLI(r.Address))
+		if n.Stranger == m.View.Master {
+			trouble := l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master, which refuses its login (%s); set the replica's masterauth to the master's password", r.Address, name, n.Estrange)
+			s.suggestMasterauth(trouble, m, n)
 			return
 		}
 		l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master; see the replica's log for the cause", r.Address, name).
-			withCommand("%s INFO replication", redisCLI(r.Address))
+			withCommand("%s INFO replication", s.nodeCLI(m).at(r.Address))
 	case r.Lag > maxLagBytes:
 		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind, so a failover to it would lose that data", r.Address, name, maxLagBytes>>20)
 	}
@@ -297,37 +343,79 @@ func (s Snapshot) findNode(addr string) Node {
 	return Node{}
 }
 
+// errorCode matches the start of an error reply, such as MISCONF or BUSY.
+var errorCode = regexp.MustCompile(`^[A-Z]{3,} `)
+
+// errorReply returns the error with which n answers all clients, or "".
+func (n Node) errorReply() string {
+	if !n.Refused && errorCode.MatchString(n.Fault) && !strings.HasPrefix(n.Fault, "NOPERM") {
+		return n.Fault
+	}
+	return n.PingError
+}
+
+// answered reports whether n replied to the last poll.
+func (n Node) answered() bool { return n.Refused || n.Address != "" && n.Fault == "" }
+
 // checkNodes reports troubles found by polling the nodes directly.
 func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 	name := m.View.Name
 	for _, n := range s.Nodes {
-		if n.Master == name && m.View.Serving() && !s.justFailedOver(m) {
-			checkRoleSwap(l, m, n, s.findNode(m.View.Master))
+		if n.Master != name {
+			continue
 		}
-		noPersistence := n.Settings["save"] == "" && n.Settings["appendonly"] == "no"
+		s.checkWrites(l, m, n)
+		if s.isMasterUp(m) && !s.justFailedOver(m) {
+			s.checkRoleSwap(l, m, n, s.findNode(m.View.Master))
+		}
+		isMaster := n.Address == m.View.Master
 		switch {
-		case n.Master != name:
-		case n.Refused && n.Address != m.View.Master:
+		case n.Refused && !isMaster:
 			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (holdfast rereads the file automatically)",
 				n.Address, name, n.Fault)
-		case n.Fault != "" && n.Address != m.View.Master && !s.justFailedOver(m) && !slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isDown(r) }):
-			l.add("node-unreachable", name, n.Address, "the Sentinels reach replica %s of %s, but holdfast does not (%s), so clients would not be served after a failover to it; check the firewall and sentinel.address_map",
-				n.Address, name, n.Fault)
-		case n.Address == m.View.Master && noPersistence:
-			l.add("restart-empties", name, n.Address, "master %s: %s has no persistence, so if it restarts before the Sentinels notice, it and its replicas lose all data; "+
-				"turn on appendonly, or delay restarts by more than down-after-milliseconds", name, n.Address).
-				withCommand("%s CONFIG SET appendonly yes", redisCLI(n.Address))
-		case n.Address == m.View.Master && n.Settings["appendonly"] == "no":
-			l.add("restart-loses", name, n.Address, "master %s: %s saves only snapshots, so if it crashes and restarts before the Sentinels notice, it and its replicas lose all writes since the last snapshot, "+
-				"even with acknowledge; turn on appendonly, or delay restarts by more than down-after-milliseconds", name, n.Address).
-				withCommand("%s CONFIG SET appendonly yes", redisCLI(n.Address))
+		case n.Fault != "" && !isMaster && !s.justFailedOver(m) && s.sentinelsReach(m, n.Address):
+			advice := "; if it is running, check the firewall, redis.tls and sentinel.address_map"
+			if errorCode.MatchString(n.Fault) {
+				advice = ""
+			}
+			l.add("node-unreachable", name, n.Address, "holdfast cannot query replica %s of %s (%s), and the Sentinels have not reported it as down, so clients would not be served after a failover to it%s",
+				n.Address, name, n.Fault, advice)
+		case isMaster && n.Settings["appendonly"] == "no" && n.Settings["save"] == "":
+			s.suggestAppendOnly(l.add("restart-empties", name, n.Address, "master %s: %s has no persistence, so if it restarts before the Sentinels notice, it and its replicas lose all data; "+appendOnlyRemedy, name, n.Address), m, n)
+		case isMaster && n.Settings["appendonly"] == "no":
+			s.suggestAppendOnly(l.add("restart-loses", name, n.Address, "master %s: %s saves only snapshots, so if it crashes and restarts before the Sentinels notice, it and its replicas lose all writes since the last snapshot, "+
+				"even with acknowledge; "+appendOnlyRemedy, name, n.Address), m, n)
 		}
+	}
+}
+
+const appendOnlyRemedy = "turn on appendonly while it runs and save the setting once the file is written, or delay restarts by more than down-after-milliseconds"
+
+// sentinelsReach reports whether the Sentinels, as far as they know now, reach the replica at addr.
+func (s Snapshot) sentinelsReach(m sentinel.MasterStats, addr string) bool {
+	return !s.noSentinelAnswers(m) && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool {
+		return r.Address == addr && !isDown(r) && !strings.Contains(r.Flags, "disconnected")
+	})
+}
+
+// checkWrites reports a node that cannot accept or save writes. It does not depend on the state of
+// the master, because the Sentinels react to a full disk with one failover after another.
+func (s Snapshot) checkWrites(l *troubleList, m sentinel.MasterStats, n Node) {
+	name := m.View.Name
+	// A new master has too few replicas until they have followed it.
+	awaitsReplicas := s.justFailedOver(m) && strings.HasPrefix(n.NoWrites, "NOREPLICAS")
+	if refusal := cmp.Or(n.NoWrites, n.PingError); n.Address == m.View.Master && refusal != "" && !awaitsReplicas {
+		l.add("writes-refused", name, n.Address, "master %s: %s refuses all writes: %s", name, n.Address, refusal)
+	}
+	if n.Unsaved {
+		l.add("save-failed", name, n.Address, "node %s of %s failed to save its data to disk, so a restart would lose the unsaved writes; check its log, its data directory (dir) and the free disk space", n.Address, name).
+			withCommand("%s INFO persistence", s.nodeCLI(m).at(n.Address))
 	}
 }
 
 // checkRoleSwap checks a node that is the master or a linked replica. It mainly reports problems
 // that would appear only after a failover changes the node's role.
-func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
+func (s Snapshot) checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 	name := m.View.Name
 	linked, _ := countLinkedReplicas(m)
 	isMaster := n.Address == m.View.Master
@@ -335,44 +423,47 @@ func checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, master Node) {
 	if !isMaster && i < 0 {
 		return
 	}
-	if isMaster && n.NoWrites != "" {
-		l.add("writes-refused", name, n.Address, "master %s: %s refuses all writes: %s", name, n.Address, n.NoWrites)
-	}
-	if n.Unsaved {
-		l.add("save-failed", name, n.Address, "node %s of %s failed to save its data to disk, so a restart would lose the unsaved writes; check its log, its data directory (dir) and the free disk space", n.Address, name).
-			withCommand("%s INFO persistence", redisCLI(n.Address))
-	}
 	if n.Estrange != "" {
-		l.add("masterauth-refused", name, n.Address, "node %s of %s could not replicate from %s after a failover or a reconnect, because that node refuses its login (%s); set masterauth to the nodes' password",
-			n.Address, name, n.Stranger, n.Estrange).
-			withCommand("%s CONFIG SET masterauth PASSWORD", redisCLI(n.Address))
+		trouble := l.add("masterauth-refused", name, n.Address, "node %s of %s could not replicate from %s after a failover or a reconnect, because that node refuses its login (%s)",
+			n.Address, name, n.Stranger, n.Estrange)
+		if n.Stranger == m.View.Master || isMaster {
+			trouble.addText("; set masterauth to the nodes' password")
+			s.suggestMasterauth(trouble, m, n)
+		} else { // another masterauth would not work with the other nodes
+			trouble.addText("; give all nodes the same password, and set masterauth to it")
+		}
 	}
 	if len(n.Missing) > 0 {
 		addPromotionForbidden(l, name, n.Address, "rename-command has renamed or disabled "+strings.Join(n.Missing, ", ")+"; undo that, unless the Sentinels have the new name (\"sentinel rename-command\")")
 	}
 	if !isMaster && n.Settings["replica-read-only"] == "no" {
-		l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, so its data may differ from the master's; set replica-read-only yes", n.Address, name).
-			withCommand("%s CONFIG SET replica-read-only yes", redisCLI(n.Address))
+		trouble := l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, so its data may differ from the master's; set replica-read-only yes", n.Address, name)
+		s.suggestSetting(trouble, m, "replica-read-only", "yes", n.Address)
 	}
 	if isMaster || m.Replicas[i].Priority == 0 {
 		return // the remaining checks apply only to promotable replicas
 	}
 	if len(n.Unknown) > 0 {
-		l.add("users-differ", name, n.Address, "replica %s of %s lacks some of the master's ACL users or has different passwords for them (%s), so their logins would fail after a failover to it; Redis does not replicate users, so create them on every node",
+		l.add("users-differ", name, n.Address, "replica %s of %s lacks some of the master's ACL users or has different passwords for them (%s), so their logins would fail after a failover to it; Redis does not replicate users, so create them on every node, and save them (ACL SAVE, or CONFIG REWRITE without an aclfile)",
 			n.Address, name, strings.Join(n.Unknown, ", ")).
-			withCommand("%s ACL LIST", redisCLI(m.View.Master))
+			withCommand("%s ACL LIST", s.nodeCLI(m).at(m.View.Master))
 	}
 	if reason := capacityShortfall(n, master); reason != "" {
 		l.add("replica-smaller", name, n.Address, "replica %s of %s would refuse clients after a failover to it: %s", n.Address, name, reason)
 	}
 	if n.Overfull {
-		l.add("writes-stop", name, n.Address, "replica %s of %s has more data than its maxmemory allows, so after a failover to it, it would evict keys or refuse all writes; give it the same maxmemory as the master", n.Address, name).
-			withCommand("%s CONFIG GET maxmemory", redisCLI(m.View.Master))
+		l.add("writes-stop", name, n.Address, "replica %s of %s has more data than its maxmemory allows, so after a failover to it, it would evict keys or refuse all writes; give it the same maxmemory as the master, also in its configuration file", n.Address, name).
+			withCommand("%s CONFIG GET maxmemory", s.nodeCLI(m).at(m.View.Master))
 	}
 	if required, _ := strconv.Atoi(n.Settings["min-replicas-to-write"]); required >= linked {
-		l.add("writes-stop", name, n.Address, "replica %s of %s would refuse all writes if promoted after a crash: it requires %s (min-replicas-to-write), but would have %d until the old master is back; add a replica, or lower that setting",
-			n.Address, name, countOf(required, "replica"), linked-1).
-			withCommand("%s CONFIG SET min-replicas-to-write %d", redisCLI(n.Address), linked-1)
+		trouble := l.add("writes-stop", name, n.Address, "replica %s of %s would refuse all writes if promoted after a crash: it requires %s (min-replicas-to-write), but would have %d until the old master is back",
+			n.Address, name, countOf(required, "replica"), linked-1)
+		if slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return !r.LinkUp }) { // a lower setting would outlast the outage
+			trouble.addText("; bring back the replicas that are not linked")
+			return
+		}
+		trouble.addText("; add a replica, or lower that setting")
+		s.suggestSetting(trouble, m, "min-replicas-to-write", strconv.Itoa(linked-1), n.Address)
 	}
 }
 
@@ -384,7 +475,7 @@ func capacityShortfall(n, master Node) string {
 	masterDatabases, _ := strconv.Atoi(master.Settings["databases"])
 	switch {
 	case 0 < maxClients && maxClients < master.Clients:
-		return fmt.Sprintf("its maxclients is %d, but the master has %d clients; raise maxclients and the open file limit, which caps it", maxClients, master.Clients)
+		return fmt.Sprintf("its maxclients is %d, but the master has %d clients; raise maxclients, also in its configuration file, and the open file limit, which caps it", maxClients, master.Clients)
 	case 0 < databases && databases < masterDatabases:
 		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", countOf(databases, "database"), masterDatabases)
 	}
@@ -394,10 +485,4 @@ func capacityShortfall(n, master Node) string {
 // addPromotionForbidden reports a node that the Sentinels cannot promote or demote.
 func addPromotionForbidden(l *troubleList, master, addr, reason string) {
 	l.add("promotion-forbidden", master, addr, "the Sentinels cannot promote or demote node %s of %s: %s", addr, master, reason)
-}
-
-// hostPortArgs converts host:port to two shell arguments.
-func hostPortArgs(address string) shellText {
-	host, port, _ := net.SplitHostPort(address)
-	return shellQuote(host) + " " + shellQuote(port)
 }

@@ -162,7 +162,7 @@ func TestUnannouncedReplicasCountForAcknowledge(t *testing.T) {
 		l := &troubleList{}
 		Snapshot{Proxy: proxy.Stats{Listeners: []proxy.ListenerStats{{Master: "m", Acknowledge: c.acknowledge}}}}.checkReplicas(l, m)
 		if c.listed > 0 {
-			checkRoleSwap(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
+			Snapshot{}.checkRoleSwap(l, m, Node{Address: "b:1", Settings: map[string]string{"min-replicas-to-write": "1"}}, Node{})
 		}
 		if got := Format(l.troubles); len(l.troubles) > 1 || !strings.Contains(got, c.want) {
 			t.Errorf("%+v: %s", c, got)

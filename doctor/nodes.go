@@ -26,6 +26,9 @@ type Node struct {
 	Settings map[string]string // polled CONFIG values; nil if CONFIG GET is not permitted
 	NoWrites string            // the error reply of a master that refuses all writes
 
+	PingError    string // the reply to PING of a node that cannot save; Sentinels consider such a node down
+	NoConfigFile bool   // the node was started without a configuration file, so CONFIG REWRITE fails
+
 	Stranger string   // address of the first node, starting with the master, that rejects this node's masterauth; "" if none does
 	Estrange string   // why the node at Stranger rejects that login; "" if no node does
 	Unknown  []string // users of the master that could not log in to this node
@@ -57,8 +60,6 @@ type NodePoller struct {
 
 	group *sentinel.Group // set by UseDialerOf
 }
-
-const pollInterval = 10 * time.Second
 
 // maxPolledReplicas limits the replicas polled per master, because a Sentinel can report any
 // number.
@@ -92,21 +93,6 @@ func (p *NodePoller) UseDialerOf(group *sentinel.Group) *NodePoller {
 // Nodes returns the results of the last poll.
 func (p *NodePoller) Nodes() []Node { return *p.last.Load() }
 
-// Run polls periodically until ctx is done.
-func (p *NodePoller) Run(ctx context.Context) {
-	delay := time.Second // short until the first masters are known
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(delay):
-		}
-		if p.Poll(ctx); len(p.Nodes()) > 0 {
-			delay = pollInterval
-		}
-	}
-}
-
 // Poll polls every node once.
 func (p *NodePoller) Poll(ctx context.Context) {
 	if p.group != nil {
@@ -118,9 +104,10 @@ func (p *NodePoller) Poll(ctx context.Context) {
 		if v.Master == "" {
 			continue
 		}
-		polled := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving())}
+		polled := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving() || m.Abandoned.Times > 0)}
 		for _, replica := range m.Replicas[:min(len(m.Replicas), maxPolledReplicas)] {
-			if !strings.Contains(replica.Flags, "_down") && replica.Address != v.Master { // the Sentinels already report replicas that are down
+			// A replica that is down but connected may be running and answer with an error.
+			if gone := isDown(replica) && strings.Contains(replica.Flags, "disconnected"); !gone && replica.Address != v.Master {
 				polled = append(polled, p.pollNode(ctx, v.Name, replica.Address, false))
 			}
 		}
@@ -174,6 +161,10 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 				}
 				maps.Copy(n.Settings, fields)
 			}
+		}
+		if replies, err := c.Pipeline([]string{"PING"}, []string{"INFO", "server"}); err == nil && replies[1].Info(info) == nil {
+			file, known := info["config_file"]
+			n.PingError, n.NoConfigFile = writeRefusal(replies[0].Err()), known && file == ""
 		}
 		if checkWrites {
 			_, err = c.Do("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error

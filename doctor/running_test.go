@@ -46,7 +46,7 @@ func (d *deployment) startHoldfast() *instance {
 func (inst *instance) troubles(offset time.Duration) []Trouble {
 	now, proxyStats := time.Now(), inst.proxy.Stats()
 	return inst.history.SetSince(now, Snapshot{
-		Now: now.Add(offset), Sentinel: inst.group.Stats(), Proxy: proxyStats, Nodes: inst.poller.Nodes(),
+		Now: now.Add(offset), Sentinel: inst.group.Stats(), Proxy: proxyStats, Nodes: inst.poller.Nodes(), Config: inst.cfg,
 		TurnedAway: inst.history.RecentIncrease(now, "turned away", proxyStats.TurnedAway),
 	}.Troubles())
 }

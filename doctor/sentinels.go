@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -20,14 +19,16 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 	for _, sn := range s.Sentinel.Sentinels {
 		reported := false
 		for _, r := range sn.Masters {
-			reported = unmonitored[r.Name] || checkAnnouncedMaster(l, sn, r) || reported
+			reported = unmonitored[r.Name] || s.checkAnnouncedMaster(l, sn, r) || reported
 		}
 		switch {
+		case !sn.Connected && sn.Reached:
+			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s accepts connections, but holdfast cannot query it: %s", sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "" && !sn.Configured:
 			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map)",
 				sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "":
-			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, or remove it from sentinel.addresses", sn.Address, sn.Error)
+			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, make it reachable from holdfast, or remove it from sentinel.addresses", sn.Address, sn.Error)
 		case !sn.Connected:
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s has not answered yet", sn.Address)
 		case sn.Error != "" && !reported:
@@ -36,13 +37,13 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 		if sn.Connected && !sn.Subscribed && sn.EventError != "" {
 			l.add("sentinel-deaf", "", sn.Address, "holdfast receives no events from Sentinel %s and relies on polling it: %s", sn.Address, sn.EventError)
 		}
-		if sn.Tilt {
+		if sn.Connected && sn.Tilt {
 			l.add("sentinel-tilt", "", sn.Address, "Sentinel %s is in TILT mode and takes no part in failovers, because its clock jumped or its process stalled; "+
 				"TILT ends after 30 s without another jump or stall", sn.Address)
 		}
 		for _, m := range s.Sentinel.Masters {
 			if !s.justFailedOver(m) {
-				checkAgainstView(l, sn, m)
+				s.checkAgainstView(l, sn, m)
 			}
 		}
 	}
@@ -63,7 +64,7 @@ func (s Snapshot) checkUnmonitoredMasters(l *troubleList) map[string]bool {
 		if len(addrs) > 1 && len(s.masterReports(name)) == 0 {
 			unmonitored[name] = true
 			l.add("sentinel-no-master", name, "", "Sentinels %s do not monitor a master named %q; "+unmonitoredRemedy, strings.Join(addrs, ", "), name).
-				withCommand("%s SENTINEL MASTERS", redisCLI(addrs[0]))
+				withCommand("%s SENTINEL MASTERS", s.sentinelCLI().at(addrs[0]))
 		}
 	}
 	return unmonitored
@@ -71,24 +72,28 @@ func (s Snapshot) checkUnmonitoredMasters(l *troubleList) map[string]bool {
 
 const unmonitoredRemedy = `correct listeners[].master if it is misspelt (SENTINEL MASTERS lists the names), or add "sentinel monitor" to sentinel.conf`
 
+// monitorRemedy avoids SENTINEL REMOVE, which also drops auth-pass and the other settings of the
+// master, and SENTINEL RESET, which keeps its address.
+const monitorRemedy = `stop the Sentinel, put the master's network address into "sentinel monitor" in its sentinel.conf and start it again`
+
 // checkAnnouncedMaster reports problems with the master address that a Sentinel announces. It
 // returns true if the problem leaves no address to dial.
-func checkAnnouncedMaster(l *troubleList, sn sentinel.SentinelStats, r sentinel.Report) bool {
+func (s Snapshot) checkAnnouncedMaster(l *troubleList, sn sentinel.SentinelStats, r sentinel.Report) bool {
 	switch {
 	case !sn.Connected:
 	case !r.Known:
 		l.add("sentinel-no-master", r.Name, sn.Address, "Sentinel %s does not monitor a master named %q; "+unmonitoredRemedy, sn.Address, r.Name).
-			withCommand("%s SENTINEL MASTERS", redisCLI(sn.Address))
+			withCommand("%s SENTINEL MASTERS", s.sentinelCLI().at(sn.Address))
 		return true
 	case r.Own:
 		l.add("announces-holdfast", r.Name, sn.Address, "Sentinel %s announces %s as master %s, but that is holdfast's own listener; "+
-			"make the Sentinel monitor the address of the Redis node, or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
-			withCommand("%s SENTINEL REMOVE %s; %[1]s SENTINEL MONITOR %[2]s HOST PORT QUORUM", redisCLI(sn.Address), r.Name)
+			monitorRemedy+", or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
+			withCommand("%s SENTINEL MASTER %s", s.sentinelCLI().at(sn.Address), r.Name)
 		return true
 	case isLoopback(r.Announced) && isLoopback(r.Address) && !isLoopback(sn.Address):
 		l.add("announces-loopback", r.Name, sn.Address, "Sentinel %s announces %s as master %s, but other machines cannot reach a loopback address; "+
-			"make the Sentinel monitor the node's network address, or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
-			withCommand("%s SENTINEL REMOVE %s; %[1]s SENTINEL MONITOR %[2]s HOST PORT QUORUM", redisCLI(sn.Address), r.Name)
+			monitorRemedy+", or translate the address with sentinel.address_map", sn.Address, r.Announced, r.Name).
+			withCommand("%s SENTINEL MASTER %s", s.sentinelCLI().at(sn.Address), r.Name)
 	}
 	return false
 }
@@ -99,31 +104,48 @@ func isLoopback(address string) bool {
 	return err == nil && ip.IsLoopback() || host == "localhost"
 }
 
-// redisCLI returns the redis-cli command line for the server at address.
-func redisCLI(address string) shellText {
-	host, port, _ := net.SplitHostPort(address)
-	return "redis-cli -h " + shellQuote(host) + " -p " + shellQuote(port)
-}
-
 // checkAgainstView reports a Sentinel that disagrees with the current View.
-func checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m sentinel.MasterStats) {
+func (s Snapshot) checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m sentinel.MasterStats) {
 	v := m.View
 	for _, r := range sn.Masters {
-		if r.Name == v.Name && sn.Connected && r.Known && r.Address != "" && v.Serving() && (r.Address != v.Master || r.Epoch < v.Epoch) {
-			l.add("sentinel-disagrees", v.Name, sn.Address, "Sentinel %s reports %s as master %s (epoch %d), but holdfast uses %s (epoch %d); if this persists, reset that Sentinel",
-				sn.Address, r.Address, v.Name, r.Epoch, v.Master, v.Epoch).
-				withCommand("%s SENTINEL RESET %s", redisCLI(sn.Address), v.Name)
+		if r.Name != v.Name || !sn.Connected || !r.Known || r.Address == "" || !s.isMasterUp(m) {
+			continue
 		}
-		if r.Name == v.Name && sn.Connected && v.Serving() && v.Proven && r.Address == v.Master && strings.Contains(r.Flags, "_down") {
-			l.add("sentinel-blind", v.Name, sn.Address, "Sentinel %s considers master %s down, although %s answers holdfast; check the Sentinel's login for that node (\"sentinel auth-user\", \"sentinel auth-pass\") and the firewall between them",
-				sn.Address, v.Name, v.Master).
-				withCommand("%s SENTINEL SET %s auth-pass PASSWORD", redisCLI(sn.Address), v.Name)
+		if v.Serving() && (r.Address != v.Master || r.Epoch < v.Epoch) {
+			l.add("sentinel-disagrees", v.Name, sn.Address, "Sentinel %s reports %s as master %s (epoch %d), but holdfast uses %s (epoch %d); check that it reaches the nodes and the other Sentinels; if it monitors the wrong node, "+monitorRemedy,
+				sn.Address, r.Address, v.Name, r.Epoch, v.Master, v.Epoch).
+				withCommand("%s SENTINEL MASTER %s", s.sentinelCLI().at(sn.Address), v.Name)
+		}
+		if r.Address == v.Master && strings.Contains(r.Flags, "_down") {
+			s.checkBlindSentinel(l, sn, m)
 		}
 	}
 }
 
-func (s Snapshot) anySentinelReportsDown(master string) bool {
-	return slices.ContainsFunc(s.masterReports(master), func(r masterReport) bool { return strings.Contains(r.Flags, "_down") })
+// checkBlindSentinel reports a Sentinel that considers the master down, if the master answers
+// holdfast.
+func (s Snapshot) checkBlindSentinel(l *troubleList, sn sentinel.SentinelStats, m sentinel.MasterStats) {
+	v, n := m.View, s.findNode(m.View.Master)
+	switch {
+	case m.Affirmed.IsZero() || v.Serving() && !v.Proven: // the last probe did not find role:master
+	case n.PingError != "": // the Sentinel is right; see writes-refused
+	case n.errorReply() != "":
+		l.add("sentinel-blind", v.Name, sn.Address, "Sentinel %s considers master %s down, because %s answers with an error: %s", sn.Address, v.Name, v.Master, n.errorReply())
+	default:
+		trouble := l.add("sentinel-blind", v.Name, sn.Address, "Sentinel %s considers master %s down, although %s answers holdfast; check the Sentinel's login for that node (\"sentinel auth-user\", \"sentinel auth-pass\") and the firewall between them",
+			sn.Address, v.Name, v.Master)
+		s.suggestAuthPass(trouble, v.Name, sn.Address)
+	}
+}
+
+// anySentinelReports reports whether a connected Sentinel has flag among its flags for the master.
+func (s Snapshot) anySentinelReports(master, flag string) bool {
+	return slices.ContainsFunc(s.masterReports(master), func(r masterReport) bool { return strings.Contains(r.Flags, flag) })
+}
+
+// noSentinelAnswers reports whether all Sentinels of m have stopped reporting on it.
+func (s Snapshot) noSentinelAnswers(m sentinel.MasterStats) bool {
+	return len(s.Sentinel.Sentinels) > 0 && len(s.trustedReports(m)) == 0
 }
 
 // masterReport is one connected Sentinel's report about a master.
@@ -144,13 +166,20 @@ func (s Snapshot) masterReports(name string) (reports []masterReport) {
 	return reports
 }
 
-// sentinelCLI returns the redis-cli command line for a connected Sentinel that knows the master, or
-// a placeholder if there is none.
-func (s Snapshot) sentinelCLI(name string) shellText {
-	if reports := s.masterReports(name); len(reports) > 0 {
-		return redisCLI(reports[0].sentinelAddr)
+// trustedReports returns the masterReports without those of Sentinels that holdfast ignores, which
+// may belong to another deployment.
+func (s Snapshot) trustedReports(m sentinel.MasterStats) []masterReport {
+	return slices.DeleteFunc(s.masterReports(m.View.Name), func(r masterReport) bool {
+		return slices.ContainsFunc(m.Troubles, func(t sentinel.Trouble) bool { return t.Kind == "sentinel-stranger" && t.About == r.sentinelAddr })
+	})
+}
+
+// suggestSentinelQuery suggests a SENTINEL subcommand that shows something about m, if a Sentinel
+// can be queried.
+func (s Snapshot) suggestSentinelQuery(t *Trouble, m sentinel.MasterStats, subcommand string) {
+	if reports := s.trustedReports(m); len(reports) > 0 {
+		t.withCommand("%s SENTINEL %s %s", s.sentinelCLI().at(reports[0].sentinelAddr), subcommand, m.View.Name)
 	}
-	return "redis-cli -h SENTINEL -p 26379"
 }
 
 // checkElection reports conditions that prevent or endanger the election of a failover leader.
@@ -163,22 +192,20 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	minQuorum := slices.MinFunc(reports, func(a, b masterReport) int { return cmp.Compare(a.Quorum, b.Quorum) }).Quorum
 	switch {
 	case minQuorum > known:
-		l.add("sentinels-missing", name, "", "master %s has a quorum of %d but only %s, so no failover is possible; lower the quorum on each Sentinel, or add Sentinels", name, minQuorum, countOf(known, "Sentinel")).
-			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
+		s.suggestQuorum(l.add("sentinels-missing", name, "", "master %s has a quorum of %d but only %s, so no failover is possible; add Sentinels, or lower the quorum on each", name, minQuorum, countOf(known, "Sentinel")), m)
 	case m.SightedSentinels < needed:
-		l.add("sentinels-missing", name, "", "master %s: holdfast reaches %d of %s, but a failover needs %d; start the others, or make them reachable from holdfast",
+		l.add("sentinels-missing", name, "", "master %s: holdfast reaches %d of %s, but a failover needs %d; start the others, or make sure that holdfast can query them",
 			name, m.SightedSentinels, countOf(known, "Sentinel"), needed).
-			withCommand("%s SENTINEL SENTINELS %s", redisCLI(reports[0].sentinelAddr), name)
+			withCommand("%s SENTINEL SENTINELS %s", s.sentinelCLI().at(reports[0].sentinelAddr), name)
 	}
-	checkSentinelLinks(l, name, needed, reports)
+	s.checkSentinelLinks(l, name, needed, reports)
 	switch {
 	case known == 1:
 		l.add("sentinels-few", name, "", "master %s has only 1 Sentinel, so no failover is possible if it fails; run three, on three machines", name)
 	case known == 2:
 		l.add("sentinels-few", name, "", "master %s has only 2 Sentinels, so no failover is possible if one fails; add one, on a third machine", name)
 	case needed >= known && minQuorum <= known:
-		l.add("quorum-all", name, "", "master %s: the quorum requires all %d Sentinels, so no failover is possible if one fails; lower the quorum on each Sentinel", name, known).
-			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
+		s.suggestQuorum(l.add("quorum-all", name, "", "master %s: the quorum requires all %d Sentinels, so no failover is possible if one fails; lower the quorum on each Sentinel", name, known), m)
 	case known%2 == 0:
 		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which is no more fault-tolerant than having %d; add or remove one", name, known, known-1)
 	}
@@ -186,9 +213,8 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 		l.add("sentinels-together", name, "", "master %s: %d of %d Sentinels run on %s, so if that machine fails, the others cannot elect a leader for a failover; spread them over three machines", name, n, known, host)
 	}
 	if slices.ContainsFunc(reports, func(r masterReport) bool { return r.Quorum != reports[0].Quorum }) {
-		l.add("quorum-differs", name, "", "master %s: the Sentinels have different quorums (%s); set the same quorum on each", name,
-			formatPerSentinel(reports, func(r masterReport) string { return fmt.Sprint(r.Quorum) })).
-			withCommand("%s SENTINEL SET %s quorum %d", redisCLI(reports[0].sentinelAddr), name, known/2+1)
+		s.suggestQuorum(l.add("quorum-differs", name, "", "master %s: the Sentinels have different quorums (%s); set the same quorum on each", name,
+			formatPerSentinel(reports, func(r masterReport) string { return fmt.Sprint(r.Quorum) })), m)
 	}
 }
 
@@ -208,7 +234,7 @@ func hostWithMostSentinels(reports []masterReport) (host string, count int) {
 
 // checkSentinelLinks reports Sentinels that respond to holdfast but cannot reach each other, and so
 // cannot vote.
-func checkSentinelLinks(l *troubleList, name string, needed int, reports []masterReport) {
+func (s Snapshot) checkSentinelLinks(l *troubleList, name string, needed int, reports []masterReport) {
 	var missingLinks []string
 	maxReachable := 0
 	for _, r := range reports {
@@ -232,7 +258,7 @@ func checkSentinelLinks(l *troubleList, name string, needed int, reports []maste
 	}
 	l.add("sentinels-apart", name, "", "master %s: some Sentinels cannot reach each other, so %s; "+
 		"check that requirepass matches \"sentinel sentinel-pass\", the announced addresses (\"sentinel announce-ip\") and the firewall between them (%s)", name, consequence, strings.Join(missingLinks, "; ")).
-		withCommand("%s SENTINEL CKQUORUM %s", redisCLI(reports[0].sentinelAddr), name)
+		withCommand("%s SENTINEL CKQUORUM %s", s.sentinelCLI().at(reports[0].sentinelAddr), name)
 }
 
 // formatPerSentinel lists a value for each Sentinel: "2 at 10.0.0.1:26379, 3 at 10.0.0.2:26379".
@@ -248,6 +274,10 @@ func formatPerSentinel(reports []masterReport, value func(masterReport) string) 
 // down-after-milliseconds.
 const crashFailoverDuration = 3 * time.Second
 
+// suggestedDownAfter is the shortest down-after-milliseconds that doctor suggests. With less, a slow
+// command can cause a failover.
+const suggestedDownAfter = 5 * time.Second
+
 // checkMaxWait reports a hold.max_wait that would expire before a new master is served.
 func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterStats) {
 	downAfter, reports := m.DownAfter, s.masterReports(traffic.Name)
@@ -255,28 +285,47 @@ func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, traffic p
 	if wait == 0 || len(reports) == 0 || downAfter+crashFailoverDuration <= wait {
 		return // a wait of 0 means that holding is deliberately disabled
 	}
-	l.add("hold-short", traffic.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
-		"before the failover ends; lower down-after-milliseconds, or raise hold.max_wait to %v", traffic.Name, downAfter, wait, downAfter+15*time.Second).
-		withCommand("%s SENTINEL SET %s down-after-milliseconds 5000", redisCLI(reports[0].sentinelAddr), traffic.Name)
+	trouble := l.add("hold-short", traffic.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
+		"before the failover ends; raise hold.max_wait to %v", traffic.Name, downAfter, wait, downAfter+15*time.Second)
+	if suggestedDownAfter+crashFailoverDuration <= wait && s.isStable(m) { // during an outage, a lower value could make all replicas ineligible
+		trouble.addText(", or lower down-after-milliseconds on each Sentinel")
+		s.suggestSentinelSetting(trouble, m, "down-after-milliseconds", int(suggestedDownAfter.Milliseconds()))
+	}
 }
 
-// abandonedWindow is how long an abandoned failover stays reported.
-const abandonedWindow = 10 * time.Minute
+// abandonedWindow is how long an abandoned failover stays reported if the master needs none any
+// more.
+const abandonedWindow = time.Minute
 
-// checkAbandonedFailovers reports why the Sentinels recently gave up a failover.
-func (s Snapshot) checkAbandonedFailovers(l *troubleList, m sentinel.MasterStats) {
+// keepsAbandoning reports whether the Sentinels have abandoned a failover just now, or one that they
+// will try again. They wait twice failover-timeout before that.
+func (s Snapshot) keepsAbandoning(m sentinel.MasterStats) bool {
 	a := m.Abandoned
-	if a.Times == 0 || s.Now.Sub(a.Last) > abandonedWindow {
+	return a.Times > 0 && (s.Now.Sub(a.Last) <= abandonedWindow ||
+		!m.Unserved.IsZero() && a.Last.After(m.Unserved) ||
+		!m.Affirmed.IsZero() && s.anySentinelReports(m.View.Name, "o_down")) // such a master is served between the attempts
+}
+
+// checkAbandonedFailovers reports why the Sentinels gave up a failover.
+func (s Snapshot) checkAbandonedFailovers(l *troubleList, m sentinel.MasterStats) {
+	if !s.keepsAbandoning(m) {
 		return
 	}
-	reason, known := map[string]string{
-		"no-good-slave": "no replica is eligible: each is down, has replica-priority 0 or has been disconnected from the master for too long",
-		"not-elected":   "no Sentinel won the leader election; check that they can reach each other",
-		"slave-timeout": "the chosen replica did not become master in time; check its log",
-	}[a.Why]
-	if !known {
-		reason = "of " + legible.Line(a.Why)
+	a := m.Abandoned
+	t := l.add("failover-abandoned", m.View.Name, "", "master %s: the Sentinels aborted %s, most recently at %s, because ", m.View.Name, countOf(a.Times, "failover"), a.Last.UTC().Format("15:04:05 MST"))
+	switch {
+	case a.Why == "no-good-slave" && (s.noSentinelAnswers(m) || slices.ContainsFunc(m.Replicas, isEligible)):
+		t.addText("no replica was eligible then; while they consider the master down, they try again after twice failover-timeout")
+		s.suggestSentinelQuery(t, m, "REPLICAS")
+	case a.Why == "no-good-slave":
+		t.addText("no replica is eligible: each is considered down, has replica-priority 0 or has been disconnected from the master for too long; fix the troubles of the replicas")
+		s.suggestSentinelQuery(t, m, "REPLICAS")
+	case a.Why == "not-elected":
+		t.addText("no Sentinel got enough votes; after a split vote they try again after twice failover-timeout; if that fails too, check that a majority can reach each other")
+		s.suggestSentinelQuery(t, m, "CKQUORUM")
+	case a.Why == "slave-timeout":
+		t.addText(`the chosen replica did not become master within failover-timeout; check its log, and that the Sentinels may run SLAVEOF on it (rename-command, the ACL of "sentinel auth-user"), which "holdfast doctor" tests`)
+	default:
+		t.addText("of %s; see the Sentinels' logs", a.Why)
 	}
-	l.add("failover-abandoned", m.View.Name, "", "master %s: the Sentinels aborted %s because %s", m.View.Name, countOf(a.Times, "failover"), reason).
-		withCommand("%s SENTINEL REPLICAS %s", s.sentinelCLI(m.View.Name), m.View.Name)
 }

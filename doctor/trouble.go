@@ -11,7 +11,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -70,6 +69,7 @@ type Snapshot struct {
 	LostLines   uint64 // log lines dropped recently
 	ReloadFault string // why the last reload failed; "" if it succeeded or there was none
 
+	Config       *config.Config    // for the TLS options and users in suggested commands; nil if unknown
 	Listeners    []config.Listener // as configured, in the order of Proxy.Listeners; nil if unknown
 	Unreplicated map[string]uint64 // writes recently refused for lack of replicas, by master
 
@@ -134,32 +134,9 @@ func countOf[N int | int64 | uint64](n N, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// shellText is part of a command line that is already quoted.
-type shellText string
-
-var (
-	shellSafe    = regexp.MustCompile(`^[\w.:/@+-]+$`)
-	shellEscaper = strings.NewReplacer(`'`, `'\''`, `\`, `'\\'`) // fish interprets backslashes inside single quotes
-)
-
-// shellQuote quotes text as a single shell argument.
-func shellQuote(text string) shellText {
-	if shellSafe.MatchString(text) {
-		return shellText(text)
-	}
-	return shellText("'" + shellEscaper.Replace(text) + "'")
-}
-
-// withCommand sets the command that fixes the trouble or shows its cause. Operators paste it into a
-// shell, so each string in args is quoted.
-func (t *Trouble) withCommand(format string, args ...any) *Trouble {
-	for i, arg := range args {
-		if text, ok := arg.(string); ok {
-			args[i] = shellQuote(text)
-		}
-	}
-	t.Command = legible.Line(fmt.Sprintf(format, args...))
-	return t
+// addText appends to the text.
+func (t *Trouble) addText(format string, args ...any) {
+	t.Text = legible.Line(t.Text + fmt.Sprintf(format, args...))
 }
 
 // markUnready marks t as a reason for clients to use another holdfast.

@@ -6,9 +6,11 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"slices"
 	"syscall"
 	"time"
@@ -78,6 +80,9 @@ func (tr *trial) dial(ctx context.Context, r route) (net.Conn, error) {
 		}
 	}
 	if err != nil {
+		if syscallErr, ok := errors.AsType[*os.SyscallError](err); ok {
+			err = syscallErr.Err // without "connect: "
+		}
 		return nil, connectError{fmt.Errorf("cannot connect: %w", node.StripAddrs(err))}
 	}
 	source, dest := addrPort(nc.LocalAddr()), addrPort(nc.RemoteAddr())

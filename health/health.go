@@ -59,6 +59,8 @@ type Sources struct {
 	Listeners []config.Listener
 	// Handover has the certificates for connections to other holdfasts. It may be nil.
 	Handover *config.Keys
+	// Config supplies the TLS options and users for the commands that troubles suggest. It may be nil.
+	Config *config.Config
 	// LostLines returns the number of log lines dropped since startup. It may be nil.
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats

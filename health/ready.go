@@ -21,7 +21,7 @@ func (s *Server) snapshot() doctor.Snapshot {
 	return doctor.Snapshot{
 		Now: now, Sentinel: s.sources.Sentinel(), Proxy: proxyStats, Routers: s.sources.Routers(), Nodes: s.sources.nodes(),
 		TurnedAway: s.troubleHistory.RecentIncrease(now, "turned away", proxyStats.TurnedAway), LostLines: s.troubleHistory.RecentIncrease(now, "lines", s.sources.lostLines()),
-		ReloadFault: s.sources.reload().Fault, Unreplicated: unreplicated, Listeners: s.sources.Listeners,
+		ReloadFault: s.sources.reload().Fault, Unreplicated: unreplicated, Listeners: s.sources.Listeners, Config: s.sources.Config,
 		Handover: s.sources.handover(),
 	}
 }

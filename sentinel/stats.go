@@ -50,6 +50,8 @@ type SentinelStats struct {
 	Events     uint64    `json:"events"`
 	Masters    []Report  `json:"says"` // its latest report on each master, sorted by name; out of date unless connected
 
+	Reached bool `json:"-"` // the last poll failed although the address accepts connections, as with a refused login
+
 	// Deprecated: use ErrorCount.
 	Errors uint64 `json:"-"`
 	// Deprecated: use Masters.
@@ -296,7 +298,7 @@ func (w *watcher) stats() SentinelStats {
 		Connected: poll.connected, Subscribed: w.receivesEvents(), Since: poll.since,
 		LastHeard: poll.repliedAt, Tilt: poll.tilt, Error: poll.err, EventError: sub.err,
 		ErrorCount: poll.failures + sub.failures, Polls: poll.polls, Events: sub.events,
-		Masters: poll.masters,
+		Masters: poll.masters, Reached: poll.reached,
 	}
 	if sub.lastEventAt.After(s.LastHeard) {
 		s.LastHeard = sub.lastEventAt

@@ -59,6 +59,7 @@ type pollState struct {
 	runID        string         // run id of the Sentinel process
 	remote       netip.AddrPort // the address that replied
 	certMismatch bool           // the certificate is not valid for the watched address
+	reached      bool           // the poll failed after the connection was accepted
 	connected    bool
 	since        time.Time // when connected last changed
 	repliedAt    time.Time
@@ -387,6 +388,7 @@ func (w *watcher) recordPollFailure(err error, logLimit *loglimit.Limit) {
 	}
 	last.connected, last.err = false, describeError(err)
 	last.certMismatch = errors.As(err, new(x509.HostnameError))
+	last.reached = node.Refused(err) || node.IsTLSFailure(err) || node.Hint(err) != ""
 	last.failures++
 	w.pollState.Store(&last)
 	logLimit.Event(time.Now(), "lost", last.err, w.log.Warn()).Str("error", last.err).Msg("cannot poll the Sentinel")

@@ -34,7 +34,7 @@ func TestDoctorTriesRunningHoldfast(t *testing.T) {
 	out, err := cmd.Output()
 	want := regexp.MustCompile(strings.ReplaceAll(`^ok +listener ADDR: read a key from mymaster
 ok +listener ADDR: read a key from mymaster
-failed +announce ADDR: cannot connect: .*refused
+failed +announce ADDR: cannot connect: connection refused
 ok +Sentinel endpoint ADDR: names ADDR as master mymaster
 ok +master ADDR through Sentinel endpoint ADDR: read a key from mymaster
 warning `, "ADDR", `127\.0\.0\.1:[1-9]\d+`))

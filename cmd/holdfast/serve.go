@@ -101,7 +101,7 @@ func serve(ctx context.Context, in configInput, out streams) int {
 	nodeChecks := doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
 	healthServer := health.New(cfg.Health.Address, b, health.Sources{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: newSwitchoverFunc(group, p),
-		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners,
+		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
 		Yield: mig.yield, Moves: mig.stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
 		Occupant: func(ctx context.Context) int { return runningHoldfastPID(ctx, cfg) },
