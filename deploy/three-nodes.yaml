@@ -26,5 +26,5 @@ vip:
     # (VRRP) only from these addresses.
     peers: [10.0.0.11, 10.0.0.12, 10.0.0.13]
     # Optional: move the address to the master's machine after 10s. This saves a network
-    # hop per command, but each move closes the client connections.
-    prefer_local_master: 50
+    # hop per command, but closes the client connections after each failover.
+    #prefer_local_master: 50

@@ -67,6 +67,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	}
 	for _, n := range s.Nodes {
 		poller.checkNodeACL(ctx, l, n)
+		poller.checkBypass(ctx, l, cfg, n)
 	}
 	// The remedies for a Sentinel do not apply to an endpoint.
 	others := slices.DeleteFunc(s.Troubles(), func(t Trouble) bool { return l.has("sentinel-is-holdfast", t.About) })

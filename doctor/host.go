@@ -1,8 +1,11 @@
 package doctor
 
 import (
+	"context"
 	"errors"
 	"net"
+	"net/netip"
+	"slices"
 	"strings"
 	"syscall"
 
@@ -14,32 +17,29 @@ import (
 // checkHost reports addresses that cannot be bound, a low open-file limit, and unmet requirements
 // for virtual addresses.
 func checkHost(l *troubleList, cfg *config.Config) {
-	virtualIPs := make(map[string]bool) // need not be assigned to this machine
-	for _, v := range cfg.VIP {
-		for _, a := range v.Addresses {
-			virtualIPs[a.String()] = true
-		}
-	}
 	checkBindable := func(key, master, address string) {
-		if host, _, _ := net.SplitHostPort(address); address == "" || virtualIPs[host] {
+		if address == "" {
 			return
 		}
-		ln, err := net.Listen("tcp", address)
-		if err != nil {
-			hint := ""
-			if errors.Is(err, syscall.EADDRINUSE) {
-				hint = "; if that is a holdfast, doctor cannot recognize or try it, because it does not respond at health.address"
-				if key == "health.address" {
-					hint = "; no holdfast responds there, and redis_exporter has the same default port, 9121"
-				} else if cfg.Health.Address == "" {
-					hint = "; if that is a holdfast, doctor cannot recognize or try it, because health.address is empty"
-				}
+		addr, _ := netip.ParseAddrPort(address)
+		err := tryListen(address, slices.Contains(virtualAddrs(cfg), addr.Addr().Unmap()))
+		if err == nil {
+			return
+		}
+		remedy := "choose another address"
+		if inUse := errors.Is(err, syscall.EADDRINUSE); inUse && key == "health.address" {
+			remedy += "; no holdfast responds there, and redis_exporter has the same default port, 9121"
+		} else if inUse {
+			reason := "it does not respond at health.address"
+			if cfg.Health.Address == "" {
+				reason = "health.address is empty"
 			}
-			l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; choose another address, or stop the program that uses it%s", address, key, node.StripAddrs(err), hint).
-				withCommand("ss -ltnp")
-			return
+			remedy += ", or move the program that has the port; if that is a holdfast, doctor cannot recognize or try it, because " + reason
+			if len(cfg.VIP) > 0 {
+				remedy += "; if it is Redis, bind Redis to this machine's own addresses, and the listener to a virtual address"
+			}
 		}
-		_ = ln.Close()
+		l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; %s", address, key, node.StripAddrs(err), remedy).withCommand("ss -ltnp")
 	}
 	for _, listener := range cfg.Listeners {
 		checkBindable("listeners[].address", listener.Master, listener.Address)
@@ -53,4 +53,25 @@ func checkHost(l *troubleList, cfg *config.Config) {
 			l.add("vip-fault", "", "", "cannot manage virtual addresses on this machine as this user: %s", problem)
 		}
 	}
+}
+
+// tryListen binds address and releases it again. A virtual address need not be on this machine.
+func tryListen(address string, virtual bool) error {
+	var lc net.ListenConfig
+	if virtual {
+		lc.Control = enableFreeBind
+	}
+	ln, err := lc.Listen(context.Background(), "tcp", address)
+	if err != nil {
+		return err
+	}
+	return ln.Close()
+}
+
+// virtualAddrs returns the addresses of all VRRP instances.
+func virtualAddrs(cfg *config.Config) (addrs []netip.Addr) {
+	for _, v := range cfg.VIP {
+		addrs = append(addrs, v.Addresses...)
+	}
+	return addrs
 }

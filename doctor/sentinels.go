@@ -25,7 +25,7 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 		case !sn.Connected && sn.Reached:
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s accepts connections, but holdfast cannot query it: %s", sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "" && !sn.Configured:
-			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map)",
+			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map); if it is gone permanently, run SENTINEL RESET on each Sentinel in turn while the master is healthy",
 				sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "":
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, make it reachable from holdfast, or remove it from sentinel.addresses", sn.Address, sn.Error)

@@ -80,6 +80,7 @@ var severities = map[ID]Severity{
 	// Virtual addresses.
 	"vip-fault":    Warning,
 	"vip-unserved": Warning,
+	"vip-bypassed": Warning,
 	"vip-unfit":    Warning,
 	"vip-rejected": Warning,
 	"vip-alarm":    Warning,

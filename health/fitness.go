@@ -6,8 +6,10 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"holdfast/config"
@@ -159,7 +161,7 @@ func localAddresses() map[netip.Addr]bool {
 }
 
 // startupGrace is how long a new process has to become fit before it is reported as unfit. It
-// avoids an alarm on every start.
+// avoids an alarm on every start, and covers a reload in which the old process still has a port.
 const startupGrace = 5 * time.Second
 
 // partitionGrace is how long a node that was serving keeps its addresses despite signs that it is
@@ -209,6 +211,12 @@ func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.M
 	if f.Standing == vip.Barred && e.helplessSince.After(e.startedAt) && now.Sub(e.helplessSince) < partitionGrace {
 		f.Standing = vip.Helpless
 	}
+	// The other program is usually the local Redis, which may be a replica. Having no owner is better
+	// than sending clients there, so no grace period applies.
+	if i := slices.IndexFunc(listeners, isPortInUse); i >= 0 {
+		f.Standing = vip.Barred
+		f.Why = fmt.Sprintf("another program listens on the port of listener %s, and clients could reach it instead of holdfast; free the port", listeners[i].Address)
+	}
 	f.Waits = f.Standing == vip.Helpless && now.Sub(e.helplessSince) < e.grace(maxDownAfter(masters))
 	f.LocalMaster = e.masterIsLocal && f.Standing >= vip.Helpless
 	e.hasResult = e.hasResult || f.Standing > vip.Helpless || now.Sub(e.startedAt) >= startupGrace
@@ -219,6 +227,11 @@ func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.M
 func (e *evaluator) listensOnVIP(l proxy.ListenerStats) bool {
 	addr, err := netip.ParseAddrPort(l.Address)
 	return err != nil || addr.Addr().IsUnspecified() || slices.Contains(e.addresses, addr.Addr().Unmap())
+}
+
+// isPortInUse reports whether l is not bound because another socket has its port.
+func isPortInUse(l proxy.ListenerStats) bool {
+	return !l.Bound && strings.HasSuffix(l.Error, syscall.EADDRINUSE.Error())
 }
 
 // computeStanding returns how well this node serves clients and, if it is degraded, the reason.

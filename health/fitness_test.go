@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/netip"
 	"strings"
 	"testing"
@@ -262,4 +263,33 @@ func TestUnfitNodeIsReportedOnce(t *testing.T) {
 	if !localAddresses()[netip.MustParseAddr("127.0.0.1")] {
 		t.Error("localAddresses does not include 127.0.0.1")
 	}
+}
+
+// A port that another program has keeps the node out of the election, without the grace period of a
+// partition.
+func TestPortInUseBarsNode(t *testing.T) {
+	const want = "barred: another program listens on the port of listener 0.0.0.0:6379"
+	other, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	_, inUse := net.Listen("tcp", other.Addr().String())
+	setInUse := func(l *proxy.ListenerStats) { l.Bound, l.Error = false, inUse.Error() }
+
+	fx := newFitnessFixture(t)
+	fx.expectAfter(0, "")
+	fx.proxy.Listeners = append(fx.proxy.Listeners, proxy.ListenerStats{Address: "10.0.0.5:6380", Master: "mymaster"})
+	setInUse(&fx.proxy.Listeners[1])
+	fx.expectAfter(time.Millisecond, "") // not on a virtual address
+	setInUse(&fx.proxy.Listeners[0])
+	fx.expectAfter(time.Millisecond, want)
+	fx.proxy.Listeners[0].Bound = true
+	fx.expectAfter(time.Millisecond, "")
+
+	// After a reload that changes a listener's address, the old process has the port for a moment.
+	fx = newFitnessFixture(t)
+	setInUse(&fx.proxy.Listeners[0])
+	fx.expectAfter(0, "?")
+	fx.expectAfter(startupGrace, want)
 }

@@ -51,6 +51,13 @@ func (p conflictProbe) run() net.HardwareAddr {
 	return p.run6()
 }
 
+// isOwnMAC reports whether mac belongs to any interface of this machine. By default Linux answers
+// ARP for an address on all of them (arp_ignore 0), and accepts its traffic there too.
+func (p conflictProbe) isOwnMAC(mac net.HardwareAddr) bool {
+	interfaces, _ := net.Interfaces() // on error, only the instance's interface is known
+	return bytes.Equal(mac, p.mac) || slices.ContainsFunc(interfaces, func(ifi net.Interface) bool { return bytes.Equal(mac, ifi.HardwareAddr) })
+}
+
 // run4 sends ARP probes. They have no sender IP address, so they change no host's cache (RFC 5227
 // 2.1.1).
 func (p conflictProbe) run4() net.HardwareAddr {
@@ -79,7 +86,7 @@ func (p conflictProbe) run4() net.HardwareAddr {
 			continue
 		}
 		mac, ip := net.HardwareAddr(message[8:14]), netip.AddrFrom4([4]byte(message[14:18])) // sender fields
-		if slices.Contains(p.addresses, ip) && !bytes.Equal(mac, p.mac) {
+		if slices.Contains(p.addresses, ip) && !p.isOwnMAC(mac) {
 			return mac
 		}
 	}
@@ -117,7 +124,7 @@ func (p conflictProbe) run6() net.HardwareAddr {
 			continue
 		}
 		for _, o := range reply.Options {
-			if linkAddr, ok := o.(*ndp.LinkLayerAddress); ok && !bytes.Equal(linkAddr.Addr, p.mac) {
+			if linkAddr, ok := o.(*ndp.LinkLayerAddress); ok && !p.isOwnMAC(linkAddr.Addr) {
 				return linkAddr.Addr
 			}
 		}

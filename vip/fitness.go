@@ -12,7 +12,7 @@ type Standing uint8
 
 // The standings, from worst to best.
 const (
-	Barred   Standing = iota // must not be master: the other side of a partition may have its own Redis master
+	Barred   Standing = iota // must not be master: clients would reach another program, or the minority side of a partition
 	Closed                   // accepts no clients
 	Helpless                 // cannot connect clients to the Redis master, although other nodes may be able to
 	Lesser                   // degraded: serves, but perhaps not every client, or not through a failover

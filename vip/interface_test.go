@@ -3,7 +3,9 @@
 package vip
 
 import (
+	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -214,5 +216,43 @@ func TestAddressConflictRaisesAlarm(t *testing.T) {
 			n.awaitStats(t, "stray_address alarm", func(s Stats) bool { return s.Alarms[alarmStrayAddress] > 0 })
 			n.AwaitOutput(t, "and diverts client traffic")
 		})
+	}
+}
+
+// By default Linux answers ARP for an address on every interface. The reply from the owner's second
+// interface is no conflict, and does not hide a real one.
+func TestConflictProbeIgnoresOwnInterfaces(t *testing.T) {
+	l := lan.New(t, 2)
+	owner, other := l.Nodes[0], l.Nodes[1]
+	owner.AddInterface(t, "eth1", "10.78.0.31/24")
+	inHost := func(h *lan.Host, f func(*net.Interface)) {
+		t.Helper()
+		if err := h.InNamespace(func() error {
+			ifi, err := net.InterfaceByName(lan.Interface)
+			if err == nil {
+				f(ifi)
+			}
+			return err
+		}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	addr := fastMulticast.address()
+	var otherMAC net.HardwareAddr
+	inHost(other, func(ifi *net.Interface) { otherMAC = ifi.HardwareAddr })
+	for _, step := range []struct {
+		host *lan.Host
+		want net.HardwareAddr
+	}{{owner, nil}, {other, otherMAC}} {
+		if err := step.host.RunIP("addr add " + addr.String() + "/32 dev eth0"); err != nil {
+			t.Fatal(err)
+		}
+		for range 3 { // the switch may not forward to a new port at once
+			inHost(owner, func(ifi *net.Interface) {
+				if got := (conflictProbe{ifi.Index, ifi.HardwareAddr, []netip.Addr{addr}}).run(); !slices.Equal(got, step.want) {
+					t.Errorf("address added on %s: the probe found %q, want %q", step.host.Name, got, step.want)
+				}
+			})
+		}
 	}
 }

@@ -176,7 +176,8 @@ func isLeased(a netlink.Addr) bool {
 func (l *link) foreignAddrProblem() string {
 	for _, ip := range l.addresses {
 		if _, foreign := l.findAddr(ip); len(foreign) > 0 {
-			return fmt.Sprintf("%v is already on %s as %v, and holdfast did not add it; if it is this node's own address, remove it from vip.addresses, otherwise remove it from the interface",
+			return fmt.Sprintf("%v is already on %s as %v, and holdfast did not add it; if keepalived did, stop keepalived once the other nodes are ready; "+
+				"if it is this node's own address, remove it from vip.addresses; otherwise remove it from the interface",
 				ip, l.name, foreign[0].IPNet)
 		}
 	}

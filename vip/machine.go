@@ -12,7 +12,8 @@
 //   - The addresses are announced whenever they are added. Client connections to them are closed
 //     before they are removed, unless the clients migrate to another node.
 //   - A Barred node is never master, whatever its priority. VRRP has no quorum, so without this
-//     rule both sides of a partition would have a master.
+//     rule both sides of a partition would have a master. A node is also Barred while another
+//     program has a listener's port, because clients would reach that program.
 //
 // The lease limits how long a dead or frozen master keeps the addresses: its lifetime plus up to a
 // second. It does not rule out two masters for a short time.

@@ -34,6 +34,7 @@ type application struct {
 	acked     []ackedWrite
 	connCount int // connections opened so far
 	lastErr   string
+	refusals  []string // error replies
 }
 
 type ackedWrite struct {
@@ -75,6 +76,11 @@ func (a *application) run(ctx context.Context) {
 		number++
 		if err = a.write(conn, number); err != nil {
 			a.recordError(err)
+			if !conn.broken {
+				a.mu.Lock()
+				a.refusals = append(a.refusals, err.Error())
+				a.mu.Unlock()
+			}
 		}
 		if conn.broken {
 			conn.close()
@@ -155,6 +161,16 @@ func (a *application) recordError(err error) {
 	a.lastErr = err.Error()
 }
 
+// checkNoRefusals checks that no write has received an error reply, such as READONLY.
+func (a *application) checkNoRefusals() {
+	a.env.Helper()
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.refusals) > 0 {
+		a.env.Errorf("%d writes got an error reply, the first: %s", len(a.refusals), a.refusals[0])
+	}
+}
+
 // awaitProgress waits until 20 more writes have been acknowledged.
 func (a *application) awaitProgress() {
 	a.env.Helper()
@@ -198,7 +214,7 @@ func (env *testEnv) checkNoWritesLost(master *machine) {
 	env.Helper()
 	env.app.stop()
 	<-env.app.done
-	list, err := master.do(6380, password, "LRANGE", "ledger", 0, -1).StringSlice()
+	list, err := master.do(env.redisPort, password, "LRANGE", "ledger", 0, -1).StringSlice()
 	env.must(err)
 	lost, pos := 0, 0
 	for _, w := range env.app.acked {

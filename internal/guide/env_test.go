@@ -39,6 +39,7 @@ type testEnv struct {
 	lan           *lan.LAN
 	binary        string // a copy of holdfast that an unprivileged user can run
 	vip           netip.Addr
+	redisPort     int
 	machines      []*machine
 	owners        *lan.Owners
 	app           *application
@@ -50,11 +51,28 @@ type testEnv struct {
 // extraConfig is appended to holdfast's configuration.
 func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) *testEnv {
 	t.Helper()
+	env := newEnv(t, example, extraConfig...)
+	dataMachines := env.machines[:dataNodes]
+	env.startRedisNodes(dataMachines)
+	env.startSentinels(dataNodes - 1)
+	for i, m := range dataMachines {
+		m.startHoldfast()
+		if i == 0 {
+			env.owners.Await(t, m.Name)
+		}
+		env.await(m.Name+" is ready", m.checkReady)
+	}
+	return env
+}
+
+// newEnv creates three machines with the files of an example, and starts nothing on them.
+func newEnv(t *testing.T, example string, extraConfig ...string) *testEnv {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("starts machines and waits for failovers")
 	}
 	t.Parallel()
-	env := &testEnv{T: t, lan: lan.New(t, 3), vip: defaultVIP}
+	env := &testEnv{T: t, lan: lan.New(t, 3), vip: defaultVIP, redisPort: 6380}
 	redistest.RequirePrograms(t, "redis-server")
 	dir, err := os.MkdirTemp("", "guide")
 	env.must(err)
@@ -68,25 +86,27 @@ func deploy(t *testing.T, example string, dataNodes int, extraConfig ...string) 
 		env.machines = append(env.machines, newMachine(env, h, filepath.Join(dir, h.Name), example, extraConfig))
 	}
 	env.owners = env.lan.WatchOwners(t, defaultVIP)
-	dataMachines := env.machines[:dataNodes]
-	for _, m := range dataMachines {
+	return env
+}
+
+// startRedisNodes starts Redis on the machines, and waits until the others replicate the first.
+func (env *testEnv) startRedisNodes(machines []*machine) {
+	env.Helper()
+	for _, m := range machines {
 		m.startRedis()
 	}
-	env.await("the replicas are in sync", func() error { return dataMachines[0].checkReplicaCount(dataNodes - 1) })
+	env.await("the replicas are in sync", func() error { return machines[0].checkReplicaCount(len(machines) - 1) })
+}
+
+// startSentinels starts all Sentinels, and waits until they know each other and the replicas.
+func (env *testEnv) startSentinels(replicas int) {
+	env.Helper()
 	for _, m := range env.machines {
 		m.startSentinel()
 	}
 	for _, m := range env.machines {
-		env.await("the Sentinels know each other", func() error { return m.checkSentinelDiscovery(dataNodes-1, len(env.machines)-1) })
+		env.await("the Sentinels know each other", func() error { return m.checkSentinelDiscovery(replicas, len(env.machines)-1) })
 	}
-	for i, m := range dataMachines {
-		m.startHoldfast()
-		if i == 0 {
-			env.owners.Await(t, m.Name)
-		}
-		env.await(m.Name+" is ready", m.checkReady)
-	}
-	return env
 }
 
 // installExample copies an example file, applying pairs of old and new text. Each old text must

@@ -33,7 +33,7 @@ type machine struct {
 	env *testEnv
 	dir string // replaces /etc and /var/lib
 
-	redis, sentinel, holdfast *lan.Process
+	redis, sentinel, holdfast, keepalived *lan.Process
 
 	isolated bool   // partitioned from all other hosts
 	certDir  string // contains its certificate, if migration is configured
@@ -89,9 +89,16 @@ var capabilities = map[string]uintptr{
 	"CAP_NET_ADMIN": unix.CAP_NET_ADMIN, "CAP_NET_RAW": unix.CAP_NET_RAW, "CAP_SYS_NICE": unix.CAP_SYS_NICE,
 }
 
-// startHoldfast imitates systemd: it runs the unit's ExecStart as an unprivileged user, with only
-// the unit's ambient capabilities.
+// startHoldfast starts holdfast and waits until it can take part in VRRP.
 func (m *machine) startHoldfast() {
+	m.env.Helper()
+	m.startHoldfastUnit()
+	m.holdfast.AwaitOutput(m.env, "sending and receiving adverts")
+}
+
+// startHoldfastUnit imitates systemd: it runs the unit's ExecStart as an unprivileged user, with
+// only the unit's ambient capabilities.
+func (m *machine) startHoldfastUnit() {
 	m.env.Helper()
 	unit := make(map[string][]string)
 	for _, name := range []string{"holdfast.service", "vip.conf"} {
@@ -112,7 +119,6 @@ func (m *machine) startHoldfast() {
 		cmd.SysProcAttr.AmbientCaps = append(cmd.SysProcAttr.AmbientCaps, capabilities[name])
 	}
 	m.holdfast = m.Start(m.env, cmd)
-	m.holdfast.AwaitOutput(m.env, "sending and receiving adverts")
 }
 
 // kill simulates a crash of the process and sets *p to nil.
@@ -159,7 +165,7 @@ func (m *machine) do(port int, password string, command ...any) *redis.Cmd {
 
 // replicationInfo returns INFO replication of the machine's Redis.
 func (m *machine) replicationInfo() (string, error) {
-	return m.do(6380, password, "INFO", "replication").Text()
+	return m.do(m.env.redisPort, password, "INFO", "replication").Text()
 }
 
 func (m *machine) checkReplicaCount(n int) error {
@@ -200,7 +206,7 @@ func (m *machine) reportedMasterIP() (ip string, err error) {
 // and other Sentinels.
 func (m *machine) checkSentinelDiscovery(replicas, sentinels int) error {
 	reply, err := m.do(26379, "", "INFO", "sentinel").Text()
-	want := fmt.Sprintf("status=ok,address=10.78.0.11:6380,slaves=%d,sentinels=%d", replicas, sentinels+1)
+	want := fmt.Sprintf("status=ok,address=10.78.0.11:%d,slaves=%d,sentinels=%d", m.env.redisPort, replicas, sentinels+1)
 	if err == nil && !strings.Contains(reply, want) {
 		err = fmt.Errorf("want %s: %s", want, reply)
 	}

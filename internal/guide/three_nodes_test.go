@@ -11,12 +11,12 @@ import (
 	"holdfast/vip"
 )
 
-// deployThreeNodes deploys three identical nodes; n1 has the master and owns the address.
-// Replication is asynchronous, so the application uses WAIT and counts a write only once a replica
-// has it.
+// deployThreeNodes deploys three identical nodes with the example's optional prefer_local_master; n1
+// has the master and owns the address. Replication is asynchronous, so the application uses WAIT
+// and counts a write only once a replica has it.
 func deployThreeNodes(t *testing.T) (env *testEnv, n1, n2, n3 *machine) {
 	t.Helper()
-	env = deploy(t, "three-nodes.yaml", 3)
+	env = deploy(t, "three-nodes.yaml", 3, "    prefer_local_master: 50")
 	env.startApplication(1)
 	return env, env.machines[0], env.machines[1], env.machines[2]
 }
