@@ -159,6 +159,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A node refuses another node's `masterauth`, so replication would fail after a reconnect or failover"
+      - alert: HoldfastModulesDiffer
+        expr: holdfast_trouble{id="modules-differ"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A replica and its master have different modules"
       - alert: HoldfastNodeUnreachable
         expr: holdfast_trouble{id="node-unreachable"} > 0
         for: 5m
@@ -171,6 +177,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: An old master still accepts writes and has data that the new master lacks"
+      - alert: HoldfastOldMasterStays
+        expr: holdfast_trouble{id="old-master-stays"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A node is still a master although the Sentinels have had time to make it a replica"
       - alert: HoldfastPromotionForbidden
         expr: holdfast_trouble{id="promotion-forbidden"} > 0
         for: 5m
@@ -219,6 +231,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A replica would refuse some clients after a failover"
+      - alert: HoldfastReplicaSyncFailing
+        expr: holdfast_trouble{id="replica-sync-failing"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A replica starts a full resync again and again without finishing it"
       - alert: HoldfastReplicaTwice
         expr: holdfast_trouble{id="replica-twice"} > 0
         for: 5m
@@ -345,12 +363,24 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: Losing one machine would leave too few Sentinels for a failover"
+      - alert: HoldfastSettingsDiffer
+        expr: holdfast_trouble{id="settings-differ"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A replica would treat clients differently after a failover, because Redis does not replicate settings"
       - alert: HoldfastUsersDiffer
         expr: holdfast_trouble{id="users-differ"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A replica lacks ACL users or passwords that the master has"
+      - alert: HoldfastVersionsDiffer
+        expr: holdfast_trouble{id="versions-differ"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A replica and its master run different major or minor versions, or different products"
       - alert: HoldfastVipAlarm
         expr: holdfast_trouble{id="vip-alarm"} > 0
         for: 5m

@@ -30,6 +30,8 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkMaxWait(l, m, traffic)
 	s.checkReplicas(l, m)
 	s.checkNodes(l, m)
+	s.checkDifferences(l, m)
+	s.checkUnlistedOldMaster(l, m)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
 		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",
 			traffic.Name, countOf(n, "write"))
@@ -318,6 +320,7 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		s.suggestReset(l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name), m, r.Address)
 	case !masterUp:
 		// Without a master no replica is linked, so this is not the replica's problem.
+	case s.checkStuckReplica(l, m, r):
 	case r.Sync != "" && r.Sync != "online":
 		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot be promoted until it has finished", r.Address, name, reason)
 	case !r.LinkUp && r.Sync == "online":

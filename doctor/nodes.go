@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net"
@@ -39,15 +40,21 @@ type Node struct {
 
 	AuthOptional bool // the default user may run commands without a password
 	ViaLoopback  bool // holdfast connects to the node over loopback
+
+	Role    string       // master or slave; "" if unknown
+	Version node.Version // zero if unknown
+	Modules []string     // names of the loaded modules, sorted; nil if unknown
+
+	copies fullCopies
 }
 
 // promotionCommands are the commands that a Sentinel uses to promote or demote a node.
 var promotionCommands = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 
 // polledSettings are read with CONFIG GET. They determine what survives a restart, how the node
-// logs in to its master, when it would refuse writes or clients as a master, and what only local
-// clients may do.
-var polledSettings = append([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings...)
+// logs in to its master, when it would refuse writes or clients as a master, what only local
+// clients may do, and what clients would notice after a failover.
+var polledSettings = slices.Concat([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings, comparedSettings())
 
 // NodePoller polls all Redis nodes, one at a time. It is safe for concurrent use.
 type NodePoller struct {
@@ -112,9 +119,11 @@ func (p *NodePoller) Poll(ctx context.Context) {
 			}
 		}
 		p.compareLogins(ctx, polled)
+		p.countFullCopies(m, polled)
 		for _, n := range polled {
 			nodes = append(nodes, n.Node)
 		}
+		nodes = append(nodes, p.pollUnlistedOldMaster(ctx, m, polled[0])...)
 	}
 	if ctx.Err() == nil {
 		p.last.Store(&nodes)
@@ -126,12 +135,14 @@ type polledNode struct {
 	Node
 	masterauth *config.Login     // the login it uses for its master; nil if unknown
 	users      map[string]string // result of parseCredentials; nil if unknown
+	info       map[string]string // the fields of INFO
 }
 
 // pollNode queries one node. If checkWrites is set, it also tries a write that changes nothing.
 func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrites bool) polledNode {
 	n := polledNode{Node: Node{Address: addr, Master: name}}
-	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...)}
+	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...),
+		{"INFO", "modules"}, {"INFO", "server"}, {"INFO", "replication"}, {"INFO", "stats"}}
 	err := p.servers.WithConn(ctx, addr, p.logins[name], p.timeout, func(c *node.Conn) error {
 		n.ViaLoopback = isLoopbackConn(c)
 		replies, err := c.Pipeline(append(commands, configGetCommands(polledSettings)...)...)
@@ -142,7 +153,11 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 		if err := replies[0].Info(info); err != nil && !strings.HasPrefix(err.Error(), "NOPERM") {
 			return err
 		}
-		_, _ = replies[1].Info(info), replies[2].Info(info)
+		for _, reply := range slices.Concat(replies[1:3], replies[6:len(commands)]) {
+			_ = reply.Info(info)
+		}
+		n.info, n.Role, n.Modules = info, info["role"], parseModules(replies[5])
+		n.Version = cmp.Or(node.ParseVersion(info), c.Greeting.Version())
 		n.Clients, _ = strconv.Atoi(info["connected_clients"])
 		n.Overfull, n.Unsaved = exceedsMaxmemory(info), info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err"
 		if aclRules, err := replies[3].Strings(); err == nil {

@@ -2,6 +2,8 @@ package doctor
 
 import (
 	"cmp"
+	"maps"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +29,20 @@ func (s Snapshot) suggestSetting(t *Trouble, m sentinel.MasterStats, name, value
 	s.suggestSaved(t, m, addrs, func(node shellText) []shellText {
 		return []shellText{shellf("%s CONFIG SET %s %s", node, name, value)}
 	})
+}
+
+type settingChange struct{ name, value string }
+
+// suggestChanges suggests changing different settings on each node. changes is keyed by address.
+func (s Snapshot) suggestChanges(t *Trouble, m sentinel.MasterStats, changes map[string][]settingChange) {
+	steps := make(map[shellText][]shellText)
+	for addr, list := range changes {
+		node := s.nodeCLI(m).step(addr)
+		for _, c := range list {
+			steps[node] = append(steps[node], shellf("%s CONFIG SET %s %s", node, c.name, c.value))
+		}
+	}
+	s.suggestSaved(t, m, slices.Sorted(maps.Keys(changes)), func(node shellText) []shellText { return steps[node] })
 }
 
 // suggestSaved suggests running the steps that change returns on each node, and saving the result.
@@ -63,6 +79,24 @@ func (s Snapshot) suggestAppendOnly(t *Trouble, m sentinel.MasterStats, n Node) 
 			"until " + node + ` INFO persistence | grep -Ec "^aof_rewrite_(in_progress|scheduled):0" | grep -qx 2; do sleep 1; done`,
 		}
 	})
+}
+
+// suggestDemotion suggests making an old master a replica. Its data is downloaded first, because
+// nothing shows whether it has writes of its own: the Sentinels' messages advance its offset too.
+// The file's name keeps a second run from replacing it.
+func (s Snapshot) suggestDemotion(t *Trouble, m sentinel.MasterStats, addr string) {
+	if !m.View.Serving() {
+		return // the node may have the only copy of the data
+	}
+	cli := s.nodeCLI(m)
+	host, port, _ := net.SplitHostPort(s.announcedMaster(m))
+	steps := []shellText{cli.step(addr) + ` --rdb "old-master-$(date +%s).rdb"`, shellf("%s REPLICAOF %s %s", cli.step(addr), host, port)}
+	if s.findNode(addr).NoConfigFile {
+		t.addText("; it has no configuration file, so also add --replicaof to the arguments that it is started with")
+	} else {
+		steps = append(steps, cli.step(addr)+" CONFIG REWRITE")
+	}
+	t.setCommand(cli.script(steps...))
 }
 
 // readSecret is a step that asks for a password, and sendSecret passes it to redis-cli -x. This

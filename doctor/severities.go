@@ -55,6 +55,11 @@ var severities = map[ID]Severity{
 	"data-lost":            Warning,
 	"lineage-broken":       Warning,
 	"old-master-diverged":  Warning,
+	"old-master-stays":     Warning,
+	"replica-sync-failing": Warning,
+	"settings-differ":      Warning,
+	"modules-differ":       Warning,
+	"versions-differ":      Warning,
 
 	// Sentinels.
 	"sentinels-missing":    Warning,

@@ -69,6 +69,7 @@ type viewSource interface {
 	Doubt(v *sentinel.View, reason string)
 	VerifiedSince(v *sentinel.View, after time.Time) bool
 	HadStream(id, before uint64) bool
+	MasterVersion() node.Version
 	CheckReplica(ctx context.Context, addr string, info map[string]string) error
 	CatchUp()
 	Alert() *sentinel.Alert

@@ -19,11 +19,11 @@ func (req *dialRequest) checkReplica(conn *node.Conn) error {
 	}
 	var info map[string]string
 	if conn != nil {
-		replies, err := conn.Pipeline([]string{"INFO", "replication"}, []string{"INFO", "persistence"})
+		replies, err := conn.Pipeline([]string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "server"})
 		if err != nil {
 			return err
 		}
-		if info = map[string]string{}; replies[0].Info(info) != nil || replies[1].Info(info) != nil {
+		if info = map[string]string{}; replies[0].Info(info) != nil || replies[1].Info(info) != nil || replies[2].Info(info) != nil {
 			info = nil // the client's user may lack +info
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/node"
 	"holdfast/proxy/command"
 )
 
@@ -29,6 +30,8 @@ type replicaConn struct {
 	nextDialAt   time.Time // no dial before this time
 	backoffUntil time.Time // no batch before this time, because the replica refused one
 	retryBackend *backend  // if not nil, readQueued offers this backend's requeued batches to other replicas
+
+	masterVersion node.Version // the master's version when the replica was dialed and checked
 
 	out            []byte       // to be written
 	inFlight       []*readBatch // what the next replies belong to; a nil entry is an offset query

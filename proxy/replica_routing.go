@@ -203,6 +203,13 @@ func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPool
 		pool.updateEligible(s.backend, k)
 	}
 	for _, r := range pool.conns {
+		if (r.upstream != nil || r.dialing) && r.masterVersion != s.backend.master.tracker.MasterVersion() {
+			r.eligible = false // it may be older than the new master, which only a new connection checks
+			if r.upstream != nil && r.isIdle() {
+				l.upstreams.closeUpstream(r.upstream)
+				r.upstream = nil
+			}
+		}
 		r.decayLag()
 		l.pollOffset(r)
 		if r.eligible && r.upstream == nil && !r.dialing && !l.now.Before(r.nextDialAt) {
@@ -348,7 +355,7 @@ func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
 	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
 	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, true))
-	r.dialing = true
+	r.dialing, r.masterVersion = true, s.backend.master.tracker.MasterVersion()
 	l.hold.enqueueDial(req)
 }
 

@@ -63,6 +63,7 @@ type demotionResult struct {
 	demoted    bool   // the node was still master and is now a replica
 	skipReason string // why demoting it is unsafe, or ""
 	saveErr    error  // it was demoted, but CONFIG REWRITE failed
+	killErr    error  // it was demoted, but CLIENT KILL failed
 	err        error  // a probe or command failed; if no field is set, it already was a replica
 }
 
@@ -121,7 +122,7 @@ func (p prober) demote(ctx context.Context, d demotion) demotionResult {
 		return result
 	}
 	if result.skipReason = d.unsafeReason(oldProbe, newProbe); result.skipReason == "" {
-		result.saveErr, result.err = p.makeReplica(ctx, d)
+		p.makeReplica(ctx, &result)
 		result.demoted = result.err == nil
 	}
 	return result
@@ -135,16 +136,46 @@ func (p probeResult) notMasterReason() string {
 	return p.reason
 }
 
-// makeReplica makes the old master a replica, provided that the process at its address still has
-// the expected run id. It sends the same transaction as Sentinel (sentinelSendSlaveOf), which
-// disconnects the clients and saves the new role. Saving is necessary because Sentinel finds
-// nothing to correct afterwards and so would not do it.
-func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error) {
-	host, port, err := net.SplitHostPort(d.announcedMaster)
+// makeReplica makes the old master a replica, and sets the errors in result. It sends the same
+// transaction as Sentinel (sentinelSendSlaveOf), which disconnects the clients and saves the new
+// role. Saving is necessary because Sentinel finds nothing to correct afterwards and so would not
+// do it.
+func (p prober) makeReplica(ctx context.Context, result *demotionResult) {
+	host, port, err := net.SplitHostPort(result.announcedMaster)
 	if err != nil {
-		return nil, err
+		result.err = err
+		return
 	}
-	err = p.withConn(ctx, d.oldMaster, func(c *node.Conn) error {
+	replicaOf, rewrite := []string{"REPLICAOF", host, port}, []string{"CONFIG", "REWRITE"}
+	normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // spares this connection
+	result.err = p.withOldMaster(ctx, result.demotion, func(c *node.Conn) error {
+		_, err := c.Transact(replicaOf, rewrite, normal, pubsub)
+		return err
+	})
+	if !node.Refused(result.err) {
+		return
+	}
+	// One forbidden or renamed command discards the whole transaction, and Redis 7.0 queues no
+	// command while it is over its maxmemory. Repeating a command that did run is harmless. The
+	// first connection may still be inside MULTI.
+	result.err = p.withOldMaster(ctx, result.demotion, func(c *node.Conn) error {
+		if _, err := c.Do(replicaOf...); err != nil {
+			return err
+		}
+		replies, err := c.Pipeline(normal, pubsub, rewrite)
+		if err != nil {
+			result.killErr, result.saveErr = err, err
+			return nil
+		}
+		result.killErr, result.saveErr = cmp.Or(replies[0].Err(), replies[1].Err()), replies[2].Err()
+		return nil
+	})
+}
+
+// withOldMaster connects to the old master and calls do, provided that the process at its address
+// still has the expected run id.
+func (p prober) withOldMaster(ctx context.Context, d demotion, do func(*node.Conn) error) error {
+	return p.withConn(ctx, d.oldMaster, func(c *node.Conn) error {
 		reply, err := c.Do("INFO", "server")
 		if err != nil {
 			return err
@@ -156,24 +187,16 @@ func (p prober) makeReplica(ctx context.Context, d demotion) (saveErr, err error
 		if info["run_id"] != d.runID {
 			return errors.New("the node has just restarted")
 		}
-		replicaOf := []string{"REPLICAOF", host, port}
-		normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // spares this connection
-		if _, err = c.Transact(replicaOf, []string{"CONFIG", "REWRITE"}, normal, pubsub); node.Refused(err) {
-			// If CONFIG is renamed or forbidden by an ACL, the whole transaction was discarded. If
-			// only writing the file failed, repeating the other commands is harmless.
-			saveErr = err
-			_, err = c.Transact(replicaOf, normal, pubsub)
-		}
-		return err
+		return do(c)
 	})
-	if err != nil {
-		return nil, err
-	}
-	return saveErr, nil
 }
 
-// warnUnsaved logs a demotion that a restart of the node would undo.
+// warnUnsaved logs a demotion that a restart of the node would undo, or that left clients connected.
 func (d demotionResult) warnUnsaved(log zerolog.Logger) {
+	if d.killErr != nil {
+		log.Warn().Str("node", d.oldMaster).Str("reason", d.killErr.Error()).
+			Msg("the clients of the demoted master are still connected (CLIENT KILL failed): their writes get READONLY")
+	}
 	if d.saveErr != nil {
 		log.Warn().Str("node", d.oldMaster).Str("reason", d.saveErr.Error()).
 			Msg("the demotion of the old master is not saved (CONFIG REWRITE failed): it may restart as a master")

@@ -8,14 +8,20 @@ import (
 	"strconv"
 	"sync/atomic"
 	"time"
+
+	"holdfast/node"
 )
 
 // A replica serves reads even if it has no data, or the data of another master. It is fit for reads
-// only if its INFO shows a replication id that the master has had.
+// only if its INFO shows a replication id that the master has had, and a version that knows the
+// master's commands.
 
 // streamHistory contains the replication ids of a master and of the masters before it, oldest
 // first. A stream is the replication stream that one id identifies.
-type streamHistory struct{ ids atomic.Pointer[[]uint64] }
+type streamHistory struct {
+	ids     atomic.Pointer[[]uint64]
+	version atomic.Pointer[node.Version] // of the server that writes the latest stream
+}
 
 // maxStreams is the number of ids to remember. Each failover or restart adds one.
 const maxStreams = 32
@@ -34,8 +40,13 @@ func (s *streamHistory) all() []uint64 {
 	return nil
 }
 
-// update records the master's replication ids. Only the Tracker's goroutine calls it.
+// update records the master's replication ids and version. Only the Tracker's goroutine calls it.
 func (s *streamHistory) update(m *stateMachine) {
+	version := m.verified.data.version
+	if m.view.Serving() && m.verified.addr != m.view.Master {
+		version = node.Version{}
+	}
+	s.version.Store(&version)
 	switch {
 	case m.view.Serving() && (!m.view.Proven || m.verified.history.id == ""):
 		s.ids.Store(nil) // the master's id may change without holdfast noticing
@@ -65,10 +76,23 @@ func (t *Tracker) HadStream(id, prevID uint64) bool {
 // HadStream calls [Tracker.HadStream] on the master's Tracker.
 func (s *ReplicaSelector) HadStream(id, prevID uint64) bool { return s.tracker.HadStream(id, prevID) }
 
+// MasterVersion returns the version of the master or, while there is none, of the last one. When it
+// changes, connections to replicas must pass CheckReplica again.
+func (t *Tracker) MasterVersion() node.Version {
+	if v := t.streams.version.Load(); v != nil {
+		return *v
+	}
+	return node.Version{}
+}
+
+// MasterVersion calls [Tracker.MasterVersion] on the master's Tracker.
+func (s *ReplicaSelector) MasterVersion() node.Version { return s.tracker.MasterVersion() }
+
 // dataset describes a node's data according to its INFO. The zero value means that the node did not
 // report it.
 type dataset struct {
 	replHistory
+	version         node.Version
 	known           bool
 	loading         bool
 	linkDown        bool // a replica whose link to its master is down
@@ -83,6 +107,7 @@ const NoOffset = 1
 
 func parseDataset(info map[string]string) dataset {
 	d := dataset{replHistory: parseReplHistory(info), loading: info["loading"] == "1", linkDown: info["master_link_status"] == "down"}
+	d.version = node.ParseVersion(info)
 	d.known = streamID(d.id) != 0
 	d.empty = d.linkDown && info["slave_repl_offset"] == strconv.Itoa(NoOffset)
 	d.neverReplicated = d.prevID == "" && (info["role"] == "master" || info["master_link_down_since_seconds"] == "-1" && info["slave_repl_offset"] == "0")
@@ -91,7 +116,9 @@ func parseDataset(info map[string]string) dataset {
 
 // checkDataset returns an error if a node with this data must not be read from.
 func (t *Tracker) checkDataset(d dataset) error {
-	switch {
+	switch master := t.MasterVersion(); {
+	case d.version.Lacks(master):
+		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.version, master)
 	case d.loading:
 		return errors.New("is loading its data set")
 	case d.empty, d.known && d.neverReplicated && len(t.streams.all()) == 0:
@@ -103,7 +130,7 @@ func (t *Tracker) checkDataset(d dataset) error {
 }
 
 // CheckReplica returns an error if a new connection to a replica must not be used for reads. info
-// contains the fields of INFO replication and INFO persistence from that connection.
+// contains the sections server, replication and persistence of INFO from that connection.
 //
 // If info is nil, the replica is probed on a separate connection. That is equally reliable: if the
 // new connection reached an earlier process at that address, that process has exited and cannot

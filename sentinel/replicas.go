@@ -31,6 +31,7 @@ type Replica struct {
 	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "" if it is eligible
 
 	LinkUnknown bool `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
+	RoleSince time.Time `json:"-"` // when the Sentinel first saw it in Role; zero if unknown
 
 	announced string // host:port as it announces itself
 }
@@ -58,6 +59,9 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 		replica.Offset, _ = strconv.ParseInt(fields["slave-repl-offset"], 10, 64)
 		if n, err := strconv.Atoi(fields["slave-priority"]); err == nil {
 			replica.Priority = n
+		}
+		if ms, err := strconv.ParseUint(fields["role-reported-time"], 10, 40); err == nil {
+			replica.RoleSince = time.Now().Add(-time.Duration(ms) * time.Millisecond)
 		}
 		replica.Refused = r.ineligibleReason(fields, replica.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"

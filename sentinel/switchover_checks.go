@@ -17,6 +17,7 @@ type replicationState struct {
 	addr, role, runID string
 	offset            int64
 	linkUp            bool
+	version           node.Version
 }
 
 // queryReplication queries a node's replication state on a new connection.
@@ -32,7 +33,7 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 	if err != nil {
 		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
 	}
-	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up"}
+	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up", version: node.ParseVersion(info)}
 	offset := info["master_repl_offset"]
 	if state.role != "master" {
 		offset = info["slave_repl_offset"]
@@ -145,6 +146,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	if err := s.checkTarget(); err != nil {
 		return err
 	}
+	s.reportVersions()
 	if err := s.awaitRolesRefreshed(ctx); err != nil {
 		return err
 	}

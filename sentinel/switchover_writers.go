@@ -73,7 +73,15 @@ func (s *switchover) otherFenceError(value string) error {
 // transaction.
 func (s *switchover) swapMinReplicas(ctx context.Context, value string) (original string, err error) {
 	err = s.withConn(ctx, s.oldView.Master, func(c *node.Conn) error {
-		replies, err := c.Transact([]string{"CONFIG", "GET", minReplicasSetting}, []string{"CONFIG", "SET", minReplicasSetting, value})
+		get, set := []string{"CONFIG", "GET", minReplicasSetting}, []string{"CONFIG", "SET", minReplicasSetting, value}
+		replies, err := c.Transact(get, set)
+		if node.Refused(err) && strings.HasPrefix(err.Error(), "OOM ") {
+			// Redis 7.0 queues no command while it is over its maxmemory. It runs commands that
+			// arrive together without serving another client in between.
+			if replies, err = c.Pipeline(get, set); err == nil {
+				err = replies[1].Err()
+			}
+		}
 		if err != nil {
 			return err
 		}
@@ -173,6 +181,9 @@ func (s *switchover) demote(ctx context.Context) {
 			}
 			if s.demotionSaved = result.demoted && result.saveErr == nil; result.err == nil {
 				s.progressf("%s is now a replica of %s", s.oldView.Master, announced)
+				if result.killErr != nil {
+					s.progressf("the clients of %s are still connected (CLIENT KILL failed): their writes get READONLY (%v)", s.oldView.Master, result.killErr)
+				}
 				if result.saveErr != nil {
 					s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.saveErr)
 				}

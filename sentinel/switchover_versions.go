@@ -1,0 +1,34 @@
+package sentinel
+
+import (
+	"slices"
+	"strings"
+)
+
+// reportVersions says what a promotion means if the nodes run different versions. It does not stop
+// the switchover, which is a step of every rolling upgrade and of its rollback.
+func (s *switchover) reportVersions() {
+	for _, candidate := range s.candidates {
+		if s.target != "" && candidate.addr != s.target {
+			continue
+		}
+		var older []string
+		for _, n := range slices.Concat([]replicationState{s.master}, s.candidates) {
+			if n.version.Lacks(candidate.version) {
+				older = append(older, n.addr+" ("+n.version.String()+")")
+			}
+		}
+		if len(older) > 0 {
+			consequence := "some replicas cannot follow it"
+			if s.master.version.Lacks(candidate.version) {
+				consequence = "there is no way back"
+			}
+			s.progressf("warning: if %s (%s) is promoted, %s: %s may skip its writes or fail to load its data until upgraded",
+				candidate.addr, candidate.version, consequence, strings.Join(older, ", "))
+		}
+		if candidate.version.Lacks(s.master.version) {
+			s.progressf("warning: if %s (%s) is promoted, writes may be lost: it skips the commands of the master (%s) that it does not know, even if its offset is equal",
+				candidate.addr, candidate.version, s.master.version)
+		}
+	}
+}
