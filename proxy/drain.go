@@ -16,10 +16,20 @@ const (
 	drainCloseWhenIdle                   // was drainAwaited for drainQuietPeriod; closed as soon as it is idle
 )
 
+// markStragglers marks the current sessions as awaited. Clients that connect later are not marked.
+func (p *Proxy) markStragglers() {
+	for _, l := range p.loops {
+		l.post(func(l *loop) {
+			for s := range l.allSessions() {
+				s.closure.drain = drainAwaited
+			}
+		})
+	}
+}
+
 // drainBusyClients runs the first phase. Usually all clients become idle within drainQuietPeriod
 // and are unaffected. The others are closed as soon as they are idle, or at the deadline.
 func (p *Proxy) drainBusyClients(deadline time.Time) {
-	p.forEachSession(func(_ *loop, s *session) { s.closure.drain = drainAwaited })
 	if p.awaitStragglers(time.Now().Add(min(drainQuietPeriod, p.drainTimeout))) {
 		return
 	}

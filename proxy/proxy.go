@@ -206,10 +206,14 @@ func (p *Proxy) Run(ctx context.Context) {
 		}
 	}
 	<-ctx.Done()
+	hasFirstPhase := p.acceptCtx.Err() == nil // otherwise the new process is already accepting
+	if hasFirstPhase {
+		p.markStragglers()
+	}
 	p.draining.Store(true)
 	p.log.Info().Int64("clients", p.clients.Load()).Dur("timeout_ms", p.drainTimeout).Str("within", p.drainTimeout.String()).Msg("draining")
 	deadline := time.Now().Add(p.drainTimeout)
-	if p.acceptCtx.Err() == nil { // otherwise the new process is already accepting
+	if hasFirstPhase {
 		p.drainBusyClients(deadline)
 	}
 	p.cancelAccept()
