@@ -69,8 +69,7 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 		hasAddress := slices.ContainsFunc(virtual, func(ip netip.Addr) bool { return slices.Contains(machine, ip) })
 		protected := n.AuthOptional && n.Settings["protected-mode"] == "yes"
 		if bind := sockets.bindWithout(virtual, machine); isLocal && !hasAddress && !protected && len(bind) > 0 && len(bind) <= maxBindAddrs {
-			cli := newRedisCLI(cfg.Redis.TLS, p.logins[n.Master])
-			t.setCommand(cli.script(shellf("%s CONFIG SET bind %s", cli.step(n.Address), strings.Join(bind, " ")), shellf("%s CONFIG REWRITE", cli.step(n.Address))))
+			suggestBind(t, cfg, n, bind)
 		}
 		return
 	}

@@ -99,6 +99,12 @@ func (s Snapshot) suggestDemotion(t *Trouble, m sentinel.MasterStats, addr strin
 	t.setCommand(cli.script(steps...))
 }
 
+// suggestBind suggests making n listen only on the given addresses.
+func suggestBind(t *Trouble, cfg *config.Config, n Node, addrs []string) {
+	s := Snapshot{Config: cfg, Nodes: []Node{n}}
+	s.suggestSetting(t, sentinel.MasterStats{View: sentinel.View{Name: n.Master}}, "bind", strings.Join(addrs, " "), n.Address)
+}
+
 // readSecret is a step that asks for a password, and sendSecret passes it to redis-cli -x. This
 // keeps it out of the shell's history and the process list.
 const (

@@ -30,8 +30,8 @@ type Replica struct {
 
 	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "" if it is eligible
 
-	LinkUnknown bool `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
-	RoleSince time.Time `json:"-"` // when the Sentinel first saw it in Role; zero if unknown
+	LinkUnknown bool      `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
+	RoleSince   time.Time `json:"-"`            // when the Sentinel first saw it in Role; zero if unknown
 
 	announced string // host:port as it announces itself
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"flag"
 	"io"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -94,7 +93,7 @@ func TestFlagsAloneServeReloadAndSwitchOver(t *testing.T) {
 	c := startCluster(t, redistest.Options{Password: "p@ss", Replicas: 1})
 	addr, health := freeAddr(t), freeAddr(t)
 	flags := []string{"--sentinel", "redis+sentinel://:p%40ss@" + strings.Join(c.SentinelAddrs(), ",") + "/" + c.MasterName(), "--listen", "redis://" + addr, "--health", health}
-	h := startReady(t, rig.Options{ConfigFile: "unused", HealthAddr: health, Prepare: func(cmd *exec.Cmd) { cmd.Args = append(cmd.Args[:1], flags...) }})
+	h := startReady(t, rig.Options{Args: flags, HealthAddr: health})
 	for _, args := range [][]string{{"reload"}, {"switchover", "--timeout", "60"}} {
 		if code, out, errOut := runCLI(t, append(args, "-a", "http://"+health)...); code != exitOK {
 			t.Fatalf("%s: exit code %d\n%s%s", args[0], code, out, errOut)

@@ -71,7 +71,12 @@ func TestYieldSucceedsOnlyIfOutcomeIsDone(t *testing.T) {
 		code    int
 		errOut  string
 	}{{health.OutcomeDone, exitOK, ""}, {health.OutcomeFailed, exitFailure, ""}, {"", exitFailure, "did not report whether"}} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set(health.VersionHeader, "v9")
+			if r.URL.Path == "/status" {
+				_, _ = io.WriteString(w, "{}")
+				return
+			}
 			w.Header().Set("Trailer", health.OutcomeTrailer)
 			_, _ = io.WriteString(w, "a line\n")
 			w.Header().Set(health.OutcomeTrailer, c.outcome)

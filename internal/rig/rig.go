@@ -75,6 +75,7 @@ type Options struct {
 	Binary     string          // path of the binary; if empty, New calls Binary
 	Config     string          // YAML
 	ConfigFile string          // an existing configuration file, instead of Config; requires HealthAddr
+	Args       []string        // the command line, instead of a configuration; requires HealthAddr
 	HealthAddr string          // the configured health.address; if empty, a free one is added to Config
 	Env        []string        // added to the environment of this process
 	Host       *redistest.Host // network namespace; nil: that of this process
@@ -121,14 +122,17 @@ func Start(o Options) (*Holdfast, error) {
 	}
 	h := &Holdfast{ConfigFile: o.ConfigFile, HealthAddr: o.HealthAddr, opts: o}
 	var err error
-	if o.ConfigFile == "" {
+	if o.ConfigFile == "" && o.Args == nil {
 		if h.tempDir, err = os.MkdirTemp("", "holdfast-rig-"); err != nil {
 			return nil, err
 		}
 		h.ConfigFile = filepath.Join(h.tempDir, "holdfast.yaml")
 		err = os.WriteFile(h.ConfigFile, []byte(o.Config), 0o600)
 	}
-	cmd := h.command("run", "-c", h.ConfigFile)
+	if o.Args == nil {
+		h.opts.Args = []string{"run", "-c", h.ConfigFile}
+	}
+	cmd := h.command(h.opts.Args...)
 	cmd.Stdout, cmd.Stderr = o.Log, o.Log
 	if o.Prepare != nil {
 		o.Prepare(cmd)
@@ -205,14 +209,14 @@ func (h *Holdfast) AwaitReady(ctx context.Context) error {
 }
 
 // Successors returns the pids of the running processes that reloads have started. It searches
-// command lines for the configuration file, because successors are orphaned if the first process is
+// command lines for the arguments, because successors are orphaned if the first process is
 // killed.
 func (h *Holdfast) Successors() (pids []int) {
 	files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 	for _, file := range files {
 		text, _ := os.ReadFile(file)
 		pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(file)))
-		if pid != h.Pid() && strings.Contains(string(text), "\x00run\x00-c\x00"+h.ConfigFile+"\x00") {
+		if pid != h.Pid() && strings.Contains(string(text), "\x00"+strings.Join(h.opts.Args, "\x00")+"\x00") {
 			pids = append(pids, pid)
 		}
 	}
