@@ -69,12 +69,18 @@ func (f durationFlag) Set(text string) error {
 func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err error) {
 	for {
 		if err := flags.Parse(args); err != nil {
+			if flags.Lookup("sentinel") != nil && strings.Contains(err.Error(), "not defined") {
+				err = fmt.Errorf("%w; other settings go into a configuration file or a variable, such as HOLDFAST_REDIS_PASSWORD", err)
+			}
 			return "", err
 		}
 		if flags.NArg() == 0 {
 			break
 		}
-		if strings.HasPrefix(flags.Arg(0), "–") || strings.HasPrefix(flags.Arg(0), "—") {
+		if strings.Contains(flags.Arg(0), "://") { // not quoted, because it may contain a password
+			return "", errors.New("unexpected argument; a URL belongs after a flag such as --sentinel or -a, and several are separated by commas without spaces")
+		}
+		if hasTypographicDash(flags.Arg(0)) {
 			return "", fmt.Errorf("%q begins with a typographic dash; type -- instead", flags.Arg(0))
 		}
 		if operand != "" || c.Operand == "" {
@@ -86,6 +92,10 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 		return "", fmt.Errorf("missing argument %s", c.Operand)
 	}
 	return operand, nil
+}
+
+func hasTypographicDash(arg string) bool {
+	return strings.HasPrefix(arg, "–") || strings.HasPrefix(arg, "—")
 }
 
 const aliasPrefix = "the same as "

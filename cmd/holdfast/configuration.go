@@ -32,7 +32,7 @@ func configAction(flags *flag.FlagSet, next func(context.Context, configInput, s
 	addAlias(flags, "config", "c")
 	flags.Func("sentinel", "`address` of a Sentinel, or several separated by commas; may be repeated (default $HOLDFAST_SENTINELS)", func(value string) error {
 		in.flags.Sentinels = strings.TrimPrefix(in.flags.Sentinels+","+value, ",")
-		return nil
+		return checkNotAFlag(value)
 	})
 	addAlias(flags, "sentinels", "sentinel")
 	singleFlag(flags, &in.flags.Master, "master", "the master's `name` in Sentinel (default $HOLDFAST_MASTER)")
@@ -62,8 +62,16 @@ func singleFlag(flags *flag.FlagSet, value *string, name, usage string) {
 			return errors.New("the flag is given twice; for several listeners or masters, use a configuration file")
 		}
 		*value = text
-		return nil
+		return checkNotAFlag(text)
 	})
+}
+
+// checkNotAFlag rejects a value that is the next flag, as in --master $UNSET --print.
+func checkNotAFlag(value string) error {
+	if strings.HasPrefix(value, "--") {
+		return errors.New("the value is missing, and this is the next flag")
+	}
+	return nil
 }
 
 // implicitConfigFile returns the default file if it exists and the environment does not replace it.

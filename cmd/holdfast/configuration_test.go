@@ -27,10 +27,18 @@ func TestRunCheckAndDoctorTakeTheSameArguments(t *testing.T) {
 		"--sentinel 127.0.0.1, 127.0.0.2":                   "separate several Sentinels with commas",
 		"--master a --master b":                             "given twice",
 		"--master m":                                        "in --sentinel or in HOLDFAST_SENTINELS",
+		"--sentinel 127.0.0.1 --master --listen=1":          "value is missing",
+		"--sentinel --master=m":                             "value is missing",
+		"--password hunter2":                                "HOLDFAST_REDIS_PASSWORD",
+		"redis+sentinel://:hunter2@127.0.0.1/m":             "a URL belongs after",
+		"--sentinel 127.0.0.1 redis://:hunter2@127.0.0.2":   "a URL belongs after",
 		"-c FILE FILE":                                      "two configuration files",
 		"—master m":                                         "typographic dash",
 	} {
 		lines := []string{"run " + args, "check " + args, "doctor " + args}
+		if strings.Contains(args, "://") || want == "typographic dash" {
+			lines = append(lines, args)
+		}
 		if want == inFile || want == onlyFlags {
 			lines = append(lines, args, "run", "check", "doctor", "-c FILE check")
 		}
@@ -40,7 +48,7 @@ func TestRunCheckAndDoctorTakeTheSameArguments(t *testing.T) {
 				want = inFile
 			}
 			code, _, errOut := runCLI(t, strings.Fields(strings.ReplaceAll(line, "FILE", file))...)
-			if code != exitUsage || !strings.Contains(errOut, want) {
+			if code != exitUsage || !strings.Contains(errOut, want) || strings.Contains(errOut, "hunter2") {
 				t.Errorf("%s: exit code %d, want an error with %q\n%s", line, code, want, errOut)
 			}
 		}

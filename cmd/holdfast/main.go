@@ -95,7 +95,8 @@ func splitCommand(args []string) (name string, rest []string) {
 			i++
 		}
 	}
-	if i >= len(args) || strings.HasSuffix(args[i], ".yaml") || strings.HasSuffix(args[i], ".yml") {
+	if i >= len(args) || strings.HasSuffix(args[i], ".yaml") || strings.HasSuffix(args[i], ".yml") ||
+		strings.Contains(args[i], "://") || hasTypographicDash(args[i]) { // "run" explains these mistakes
 		return "run", args
 	}
 	return args[i], slices.Concat(args[:i], args[i+1:])
