@@ -30,7 +30,7 @@
 #   HOLDFAST_MASTER         master
 #   HOLDFAST_LISTEN         address; default 0.0.0.0:6379
 #   HOLDFAST_LISTEN_PASSWORD, HOLDFAST_LISTEN_PASSWORD_FILE, HOLDFAST_TRUST, HOLDFAST_ANNOUNCE
-#   HOLDFAST_LISTEN_TLS followed by _CERT_FILE, _KEY_FILE or _CLIENT_CA_FILE
+#   HOLDFAST_LISTEN_TLS_CERT_FILE, HOLDFAST_LISTEN_TLS_KEY_FILE, HOLDFAST_LISTEN_TLS_CLIENT_CA_FILE
 #
 # HOLDFAST_SENTINEL_LISTEN, or the flag --sentinel-listen, adds a listener with role: sentinel
 # at that address.
@@ -125,8 +125,8 @@ listeners:
     # Skip replicas that lag by more than this: 10MB, 5s (at least 2s) or "10MB, 5s".
     # 0: read from any replica that the master lists as connected.
     max_lag: 0
-    # Read only from these replicas while one of them is usable: hosts, host:port or
-    # networks, as announced by the Sentinels and after sentinel.address_map.
+    # Read only from these replicas while one of them is usable: IP addresses, IP:port
+    # or networks, as announced by the Sentinels and after sentinel.address_map.
     #prefer: [10.0.1.0/24, 10.0.2.5, 10.0.3.5:6379]
     # Do not read from replicas with replica-priority 0, such as those for backups.
     skip_priority_0: false

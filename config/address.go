@@ -166,6 +166,9 @@ func parseAddress(address string) (endpoint, error) {
 	}
 	// An invalid address may be a URL, an option or a list that contains a password, so the errors
 	// do not quote it. The caller adds the key and the line.
+	if strings.Contains(address, "$") {
+		return endpoint{}, errors.New("contains a $; " + msgVariableForm)
+	}
 	if strings.Contains(address, "=") {
 		return endpoint{}, errors.New("must be host:port; set options with their own keys")
 	}

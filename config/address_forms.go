@@ -55,6 +55,14 @@ func (f addressForm) parse(text string) (a writtenAddress, err error) {
 	if _, isBool := parseBool(text); isBool && len(text) > 1 || isOff(text) { // would pass for a host name
 		return a, errors.New("is not an address; write host:port, or remove the setting")
 	}
+	switch {
+	case strings.HasPrefix(text, "-"): // YAML joins list entries that are indented differently
+		return a, errors.New("begins with a dash; in a YAML list, indent all dashes equally and put a space after each")
+	case strings.HasPrefix(text, "#"):
+		return a, errors.New("is a comment inside a value; move it to a line of its own, outside the value")
+	case strings.HasPrefix(text, "/"), strings.HasPrefix(text, "unix:/"):
+		return a, errors.New("is a Unix socket, which is not supported; write host:port")
+	}
 	if m := schemePrefix.FindStringSubmatch(text); m != nil {
 		if a.scheme, text = strings.ToLower(m[1]), text[len(m[0]):]; !slices.Contains(f.schemes, a.scheme) {
 			return a, errors.New("has an unsupported URL scheme; write host:port or " + f.schemes[0] + "://host:port")

@@ -38,6 +38,8 @@ const typographicQuotes = "“”„‘’‚«»"
 
 func isQuote(r rune) bool { return strings.ContainsRune(`"'`+typographicQuotes, r) }
 
+func isDash(r rune) bool { return unicode.Is(unicode.Pd, r) || r == '−' }
+
 // isInvisible reports whether r is a space, or a formatting character such as a zero-width space.
 func isInvisible(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) }
 
@@ -58,12 +60,14 @@ func trimValue(text string) string {
 // to be part of it, or returns "". They could be meant, so they are not removed.
 func strayCharacters(text string) string {
 	const fix = "; remove it unless it is meant to be part of the value"
-	switch i := strings.IndexFunc(text, func(r rune) bool { return r > unicode.MaxASCII && isInvisible(r) }); {
+	switch i := strings.IndexFunc(text, func(r rune) bool { return r > unicode.MaxASCII && (isInvisible(r) || isDash(r)) }); {
 	case i >= 0:
 		r, _ := utf8.DecodeRuneInString(text[i:])
 		return "contains " + describeLookalike(r) + fix
 	case strings.HasSuffix(text, "\r"):
 		return "ends with a carriage return; save the file that sets it with Unix line endings"
+	case strings.ContainsFunc(text, func(r rune) bool { return unicode.IsControl(r) && r != '\t' }):
+		return "contains a line break or another control character" + fix
 	case strings.TrimRightFunc(text, unicode.IsSpace) != text:
 		return "ends with a space or tab" + fix
 	case strings.TrimLeftFunc(text, unicode.IsSpace) != text:
@@ -91,7 +95,7 @@ func describeLookalike(r rune) string {
 		name = "an invisible character"
 	case isQuote(r):
 		name = "a typographic quote"
-	case unicode.Is(unicode.Pd, r), r == '−', r == '•':
+	case isDash(r), r == '•':
 		name = "a typographic dash or bullet"
 	case '！' <= r && r <= '～':
 		name = "a full-width character"

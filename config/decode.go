@@ -119,6 +119,9 @@ func (ld *loader) decodeSwitch(key string, n *yaml.Node, names []string, enabled
 		}
 		return
 	}
+	if name, _, ok := strings.Cut(n.Value, ":"); ok && slices.Contains(names, name) {
+		ld.errorf(key, "must be a mapping (key: value pairs); add a space after the colon of %s", name)
+	}
 	ld.errorf(key, "must be a mapping (key: value pairs); valid keys here: %s", strings.Join(names, ", "))
 }
 
@@ -189,6 +192,8 @@ func (ld *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 var (
 	// listValue matches one value of a list. An address template may contain separators.
 	listValue = regexp.MustCompile(`(?s)(?:\{\{.*?\}\}|[^\s\p{Z},;])+`)
+	// bracketedList matches a list as JSON and Helm write it into a variable, or an IPv6 address.
+	bracketedList = regexp.MustCompile(`^\[([^\[\]]*)\]$`)
 	// spacedPort matches "host 6379", as in redis.conf, and "host: 6379".
 	spacedPort = regexp.MustCompile(`((?:^|[\s,;])(?:[\w.-]*[A-Za-z.][\w-]*|\[[\w:.%]+\])):?[ \t]+(\d+)([\s,;]|$)`)
 )
@@ -196,7 +201,11 @@ var (
 // splitList splits text at commas, semicolons and spaces. It returns at least one value.
 func splitList(text string) []string {
 	if !strings.Contains(text, "{{") {
-		text = joinPorts(joinPorts(trimValue(text))) // one pass skips a host that directly follows a match
+		text = trimValue(text)
+		if m := bracketedList.FindStringSubmatch(text); m != nil && !isIP(m[1]) {
+			text = m[1]
+		}
+		text = joinPorts(joinPorts(text)) // one pass skips a host that directly follows a match
 	}
 	var values []string
 	for _, value := range listValue.FindAllString(text, -1) {
@@ -288,6 +297,10 @@ func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string)
 // scalarText returns the literal text of a scalar regardless of its YAML type, so that a password
 // such as 0123 stays as written. Errors do not quote the value, which may be a password.
 func (ld *loader) scalarText(key string, n *yaml.Node) (string, bool) {
+	if n.Kind == yaml.MappingNode && slices.ContainsFunc(n.Content, func(n *yaml.Node) bool { return n.Value == "host" || n.Value == "port" }) {
+		ld.errorf(key, "has no keys host and port; write host:port as a single value")
+		return "", false
+	}
 	if n.Kind != yaml.ScalarNode {
 		ld.errorf(key, `must be a single value; put quotes around one that begins with [ or {, or contains ": "`)
 		return "", false

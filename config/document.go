@@ -93,7 +93,10 @@ func quoteAddresses(text string) string {
 	return quoted
 }
 
-var parserErrorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+var (
+	parserErrorPrefix = regexp.MustCompile(`^yaml: (line \d+: )?`)
+	htmlEntity        = regexp.MustCompile(`&(nbsp|quot|apos|#\d+);`)
+)
 
 // syntaxError rewords the parser's error for text, and adds the line and the fix.
 func syntaxError(err error, text string) error {
@@ -121,6 +124,10 @@ func syntaxError(err error, text string) error {
 		problem = "found a character that is not in UTF-8; save the file as UTF-8"
 	case strings.HasPrefix(strings.TrimSpace(lines[i]), "```"):
 		problem = "found a Markdown code fence; remove the lines with ```"
+	case htmlEntity.MatchString(lines[i]):
+		problem = "found an HTML entity such as &nbsp; or &quot; from a web page; replace it with the character that it stands for"
+	case mentions("incompatible YAML"):
+		problem = "this version in the %YAML directive is not supported; remove the line"
 	case mentions("control characters"):
 		problem = "found an invisible control character; remove it, or save the file as UTF-8"
 	case mentions("cannot start any token"), mentions("alphabetic or numeric"), mentions("tag "), mentions("comment or line break"):

@@ -74,6 +74,8 @@ func TestDamagedFilesNameTheLineAndTheCause(t *testing.T) {
 		{"sentinel:", "\tsentinel:", "line 2", "tab"},
 		{"# comment", "\tlog:", "line 1", "tab"},
 		{"# comment", "```yaml", "line 1", "Markdown"},
+		{"# comment", "%YAML 1.2\n---", "line 1", "%YAML"},
+		{"  ", "&nbsp;&nbsp;", "line 3", "HTML"},
 		{"redis:", "\t\nredis:", "line 5", "tab"},
 		{"    master", "\tmaster", "line 9", "tab"},
 		{`"pässword"`, "@hunter2", "line 6", "put quotes"},

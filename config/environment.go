@@ -2,6 +2,7 @@ package config
 
 import (
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,9 +15,7 @@ type variable struct {
 	field     any // pointer to the key's field
 }
 
-// globalVariables lists the variables for keys outside listeners. Variables are looked up by name
-// and never enumerated: for a Service named holdfast, Kubernetes sets HOLDFAST_PORT and other
-// unrelated variables.
+// globalVariables lists the variables for keys outside listeners.
 func (c *Config) globalVariables() []variable {
 	return slices.Concat([]variable{
 		{"HOLDFAST_SENTINELS", "sentinel.addresses", &c.Sentinel.Addresses},
@@ -118,6 +117,20 @@ func (ld *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
 	for _, name := range []string{"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE"} {
 		if _, set := lookup(name); set {
 			ld.warnings = append(ld.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
+		}
+	}
+}
+
+// notASetting matches NAME=value for the variables that holdfast sets itself, those of its tests, and
+// those that Kubernetes sets for a Service whose name begins with holdfast.
+var notASetting = regexp.MustCompile(`^HOLDFAST_(SUCCESSOR=|VIP_|TEST_|(\w+_)?(SERVICE_(HOST|PORT)|PORT_\d|PORT=\w+://))`)
+
+// warnUnknownVariables warns about variables that look like settings, but were not looked up. They
+// are not errors, because other programs share the environment.
+func (ld *loader) warnUnknownVariables(environ []string, used map[string]bool) {
+	for _, entry := range slices.Sorted(slices.Values(environ)) {
+		if name, value, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "HOLDFAST_") && value != "" && !used[name] && !notASetting.MatchString(entry) {
+			ld.warnings = append(ld.warnings, name+" is ignored, because holdfast has no such variable; use one that config.example.yaml lists, or a key in the file")
 		}
 	}
 }

@@ -114,7 +114,7 @@ listeners: is set both in the file and by HOLDFAST_LISTEN, HOLDFAST_MASTER; remo
 			env{"HOLDFAST_SENTINELS": "s1:26379,s1:1:2", "HOLDFAST_LISTEN": "::1:6379", "HOLDFAST_TRUST": "maybe", "HOLDFAST_RELEASE": "now", "HOLDFAST_REDIS_PASSWORD": "hunter2\n"},
 			`listeners[0].trust: must be true or false (HOLDFAST_TRUST)
 sentinel.addresses[1]: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_SENTINELS)
-redis.password: contains a line break; a password must be a single line (HOLDFAST_REDIS_PASSWORD)
+redis.password: ends with a line break; remove it, for example by using Unix instead of Windows line endings, echo -n, or |- in YAML (HOLDFAST_REDIS_PASSWORD)
 listeners[0].address: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
 listeners[0].master: is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
 failover.release: "now" is invalid; valid values: confirmed, promoted (HOLDFAST_RELEASE)`},

@@ -68,6 +68,7 @@ var acceptedForms = map[string]map[string][]string{
 		"[s1:26379 s2:26380]": {
 			"s1,s2:26380", "s1, s2:26380,", "s1 s2:26380", "s1;s2:26380", "s1 26379 s2 26380", "s1 26379, s2 26380", "redis://s1 redis://s2:26380",
 			"redis+sentinel://s1,s2:26380/m", "redis+sentinel://s1, s2:26380/m/0", "redis-sentinel://s1,s2:26380/0#m", "redis://s1,s2:26380?master_name=m",
+			`'["s1", "s2:26380"]'`, "'[s1 s2:26380]'",
 		},
 		"[10.0.0.1:26379 10.0.0.2:26379]":   {"10.0.0.1 10.0.0.2", "10.0.0.1 26379 10.0.0.2"},
 		"[127.0.0.1:26379 127.0.0.1:26380]": {"26379 26380", "26379,26380", "127.0.0.1, 26380", `":26379,:26380"`},
@@ -284,6 +285,12 @@ func TestSurprisingFormsKeepTheirMeaningAndWarn(t *testing.T) {
 	}
 	for _, c := range []struct{ key, value, want, warning string }{
 		{"listeners[0].max_lag", "10", "10B", "means 10 bytes"},
+		{"listeners[0].max_lag", "1,5s", "1B, 5s", "means 1 bytes"},
+		{"listeners[0].master", "my–master", "my–master", "typographic dash"},
+		{"listeners[0].master", "${MASTER:-m}", "${MASTER:-m}", "is used literally"},
+		{"listeners[0].master", "$MASTER", "$MASTER", "is used literally"},
+		{"redis.password", "$REDIS_PASSWORD", "$REDIS_PASSWORD", "is used literally"},
+		{"redis.password", `"hunter2\0"`, "hunter2\x00", "control character"},
 		{"vip[0].router_id", "051", "41", "octal number, 41; remove the leading zero if you mean 51"},
 		{"limits.max_clients", "5.000", "5", "is read as 5"},
 		{"limits.loops", "1.5", "1", "is read as 1"},
@@ -342,6 +349,18 @@ func TestAmbiguousFormsAreRefusedWithLineAndFix(t *testing.T) {
 		{"sentinel.addresses", "redis://:a@s1 redis://:hunter2@s2", "contradicts sentinel.password"},
 		{"sentinel.addresses", "redis://:hunter2,hunter3@s1", "percent-encode"},
 		{"sentinel.addresses", "[s1: 26379]", `contains ": "`},
+		{"sentinel.addresses", "s1 - s2", "begins with a dash"},
+		{"sentinel.addresses", "-s1:26379", "begins with a dash"},
+		{"sentinel.addresses", "[{host: s1, port: 26379}]", "write host:port"},
+		{"sentinel.addresses", "${HOST:-s1}:26379", "only ${NAME}"},
+		{"sentinel.addresses", "'s1 # production'", "comment"},
+		{"sentinel.addresses", "redis://s1?sentinel_password=hunter2,hunter3", "percent-encode"},
+		{"sentinel.addresses", "redis://s1?sentinel_password=hunter2+", "%2B"},
+		{"listeners[0].address", "/run/redis.sock", "Unix socket"},
+		{"listeners[0].max_lag", "10,000", "write a size like 10MB"},
+		{"listeners[0].redis", "password:hunter2", "space after the colon"},
+		{"listeners[0].tls", "{cert_file: testdata/tls.pem, key_file: absent.key}", "tls.key_file: no such file"},
+		{"redis.password", `"hunter2\r"`, "Windows line endings"},
 		{"redis.password_file", `'"/run/absent"'`, "the file name is in quotes"},
 	} {
 		file := fileWith(c.key, c.value)
@@ -350,6 +369,27 @@ func TestAmbiguousFormsAreRefusedWithLineAndFix(t *testing.T) {
 			!strings.HasSuffix(err.Error(), lastLine(file)) || strings.Contains(err.Error(), "hunter") {
 			t.Errorf("%s: %s: error %v, want one with %q", c.key, c.value, err, c.want)
 		}
+	}
+}
+
+func TestUnknownVariablesCauseAWarning(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "holdfast.yaml")
+	if err := os.WriteFile(file, []byte(fileWith("log.level", "${HOLDFAST_MY_LEVEL}")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range (env{
+		"HOLDFAST_LISTEN_TLS": "true", "HOLDFAST_PASSWORD": "hunter2", "HOLDFAST_MODE": "",
+		"HOLDFAST_MY_LEVEL": "info", "HOLDFAST_HEALTH": "off", "HOLDFAST_SUCCESSOR": "1",
+		"HOLDFAST_PORT": "tcp://10.96.0.7:6379", "HOLDFAST_PORT_6379_TCP_PROTO": "tcp", "HOLDFAST_READS_SERVICE_HOST": "10.96.0.8", "HOLDFAST_SERVICE_PORT_REDIS": "6379",
+	}) {
+		t.Setenv(name, value)
+	}
+	c, err := Load(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if w := c.Warnings(); len(w) != 2 || !strings.HasPrefix(w[0], "HOLDFAST_LISTEN_TLS is ignored") || !strings.HasPrefix(w[1], "HOLDFAST_PASSWORD is ignored") || strings.Contains(w[1], "hunter") {
+		t.Errorf("warnings: %q", w)
 	}
 }
 

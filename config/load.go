@@ -58,9 +58,15 @@ func load(path string, flags Flags) (d *loader, err error) {
 			return nil, err
 		}
 	}
-	if d, err = parse(data, os.Getenv, flags); err != nil {
+	used := make(map[string]bool)
+	getenv := func(name string) string {
+		used[name] = true
+		return os.Getenv(name)
+	}
+	if d, err = parse(data, getenv, flags); err != nil {
 		return nil, err
 	}
+	d.warnUnknownVariables(os.Environ(), used)
 	d.warnEmptyVariables(os.LookupEnv)
 	return d, nil
 }

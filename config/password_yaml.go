@@ -46,7 +46,7 @@ func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secre
 	switch {
 	case text != "" && variableRef.FindString(text) == text:
 		text, _ = ld.expandedText(key, n)
-	case strings.HasPrefix(text, "${") && strings.HasSuffix(text, "}"):
+	case isOtherVariableRef(text):
 		ld.warn(key, "is used literally; only a password of the form ${NAME} is read from the environment")
 	case text == redacted:
 		ld.warn(key, "is the placeholder that check --print writes; replace it with the password")

@@ -48,7 +48,7 @@ func (l *Lag) UnmarshalText(text []byte) error {
 		switch {
 		case l.Bytes == 0 && !bytes.HasSuffix(part, []byte("m")) && size.UnmarshalText(part) == nil:
 			l.Bytes = size
-		case l.Time == 0 && span.UnmarshalText(part) == nil && span != Auto:
+		case l.Time == 0 && span.UnmarshalText(part) == nil && span > 0:
 			if l.Time = span; time.Duration(span) < minLagTime {
 				return fmt.Errorf("%s is too short: replicas acknowledge once a second, so the minimum is %s", span, Duration(minLagTime))
 			}
@@ -61,7 +61,7 @@ func (l *Lag) UnmarshalText(text []byte) error {
 
 // warnBareLag warns about a small limit without a unit, because the lag settings of Redis are times.
 func (ld *loader) warnBareLag(key, text string, l Lag) {
-	if isNumber(text) && 0 < l.Bytes && l.Bytes < 100_000 {
+	if size, _, _ := strings.Cut(text, ","); isNumber(strings.TrimSpace(size)) && 0 < l.Bytes && l.Bytes < 100_000 {
 		ld.warn(key, fmt.Sprintf("%[1]d has no unit and means %[1]d bytes, so replicas are rarely used; write %[1]ds for seconds, or %[1]dB", l.Bytes))
 	}
 }

@@ -65,6 +65,8 @@ type textValue struct {
 func (ld *loader) warnSuspiciousTexts() {
 	for _, t := range ld.texts {
 		switch problem := strayCharacters(t.field.String()); {
+		case isOtherVariableRef(t.field.String()):
+			ld.warn(t.key, "is used literally; "+msgVariableForm)
 		case problem == "":
 		case len(ld.errs) > 0 && strings.HasSuffix(t.key, "_file"): // explains why the file was not found
 			ld.errs = append(ld.errs, errors.New(t.key+": the file name "+problem+ld.originSuffix(t.key)))

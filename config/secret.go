@@ -66,7 +66,9 @@ func (ld *loader) readSecret(prefix string, password *Secret, file string) {
 			ld.errorf(key, "%s is empty; write the password into it, or remove the key", file)
 		}
 	}
-	if strings.ContainsAny(string(*password), "\r\n") {
+	if i := strings.IndexAny(string(*password), "\r\n"); i >= 0 && strings.TrimSpace(string(*password)[i:]) == "" {
+		ld.errorf(key, "ends with a line break; remove it, for example by using Unix instead of Windows line endings, echo -n, or |- in YAML")
+	} else if i >= 0 {
 		ld.errorf(key, "contains a line break; a password must be a single line")
 	}
 	if problem := strayCharacters(string(*password)); problem != "" {

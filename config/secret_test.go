@@ -97,7 +97,7 @@ func TestErrorsOmitMisplacedSecrets(t *testing.T) {
 		"redis: {username: a, password:hunter2}":                                            `redis."password:...": unknown key;`,
 		"redis:\n  password hunter2:\n":                                                     `redis."password ...": unknown key;`,
 		"health: {address: 'localhost:1;password=hunter2'}":                                 "health.address: must be host:port;",
-		"redis:\n tls:\n  enabled: true\n  cert_file: testdata/tls.pem\n  key_file: " + pem: "redis.tls.cert_file: no such file or directory;",
+		"redis:\n tls:\n  enabled: true\n  cert_file: testdata/tls.pem\n  key_file: " + pem: "redis.tls.key_file: no such file or directory;",
 		"redis:\n tls:\n  enabled: true\n  ca_file: " + pem:                                 "redis.tls.ca_file: no such file or directory;",
 	} {
 		_, err := Parse([]byte(text), nil)

@@ -102,10 +102,10 @@ func (ld *loader) rejectDataKeys(i int, l *Listener) {
 // addSentinelEndpoint adds the listener that --sentinel-listen or HOLDFAST_SENTINEL_LISTEN asks
 // for. The flag takes precedence.
 func (ld *loader) addSentinelEndpoint(flag string) {
-	address, source := flag, "--sentinel-listen"
-	if address == "" {
-		source = "HOLDFAST_SENTINEL_LISTEN"
-		address = ld.getenv(source)
+	source := "HOLDFAST_SENTINEL_LISTEN"
+	address := ld.getenv(source)
+	if flag != "" {
+		address, source = flag, "--sentinel-listen"
 	}
 	if address == "" || len(ld.Listeners) == 0 { // checkListeners reports the missing listener
 		return

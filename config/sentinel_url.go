@@ -15,11 +15,16 @@ func (ld *loader) resolveSentinelAddresses() (masterKey, master string) {
 	addresses := ld.Sentinel.Addresses
 	seen := make(map[endpoint]int)
 	var barePorts []string // keys of addresses without a host
-	var hasRemoteHost bool
+	var hasRemoteHost, afterOptions bool
 	schemeKeys := make(map[bool]string) // by whether the scheme stands for TLS
 	for i := range addresses {
 		key := elementPath("sentinel.addresses", i)
 		a, e, err := sentinelForm.resolve(addresses[i])
+		if afterOptions && a.scheme == "" { // may be the rest of a password
+			err = errors.New("follows the options of a URL; list all hosts before the ?, and percent-encode commas, semicolons and spaces in a password")
+		} else {
+			afterOptions = strings.Contains(a.suffix, "?")
+		}
 		if err == nil && e.host == "" { // Go programs write :26379 for this machine
 			a.hostPort, e.host = sentinelForm.host+a.hostPort[strings.LastIndexByte(a.hostPort, ':'):], sentinelForm.host
 		}
@@ -68,6 +73,9 @@ func (ld *loader) applySentinelURL(key string, a writtenAddress) (master string,
 	options, err := url.ParseQuery(u.RawQuery)
 	if err != nil {
 		return "", errors.New("has invalid options after the ?; percent-encode special characters")
+	}
+	if strings.Contains(u.RawQuery, "+") { // common in passwords, but a query uses it for a space
+		return "", errors.New("has a + after the ?, which is ambiguous; write %2B for a plus sign, or %20 for a space")
 	}
 	describesNodes := strings.HasSuffix(a.scheme, "sentinel")
 	if describesNodes {

@@ -125,6 +125,11 @@ func verifyServer(chain []*x509.Certificate, roots *x509.CertPool, hosts []strin
 	return nil
 }
 
+// keyFileError is a failure to read the key file of a pair. Its text may not name the file.
+type keyFileError struct{ error }
+
+func (e keyFileError) Unwrap() error { return e.error }
+
 func readKeyPair(cert, key string) (*tls.Certificate, error) {
 	chain, err := readConfiguredFile(cert, maxFileSize)
 	if err != nil {
@@ -132,7 +137,7 @@ func readKeyPair(cert, key string) (*tls.Certificate, error) {
 	}
 	keyPEM, err := readConfiguredFile(key, maxFileSize)
 	if err != nil {
-		return nil, err
+		return nil, keyFileError{err}
 	}
 	pair, err := tls.X509KeyPair(chain, keyPEM)
 	if err != nil {
@@ -210,14 +215,18 @@ func (ld *loader) checkKeyPair(key, certFile, keyFile string, required bool) boo
 	case certFile == "" && keyFile == "" && !required:
 		return true
 	case certFile == "":
-		ld.errorf(key+".cert_file", "is missing")
+		ld.errorf(key+".cert_file", "is missing; set the file with the certificate")
 		return false
 	case keyFile == "":
 		ld.errorf(key+".key_file", "is missing; set the file with the private key for %s", certFile)
 		return false
 	}
 	if _, err := readKeyPair(certFile, keyFile); err != nil {
-		ld.errorf(key+".cert_file", "%v", err)
+		name := ".cert_file"
+		if errors.As(err, new(keyFileError)) {
+			name = ".key_file"
+		}
+		ld.errorf(key+name, "%v", err)
 		return false
 	}
 	return true

@@ -12,6 +12,12 @@ import (
 // template.
 var variableRef = regexp.MustCompile(`\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
+// isOtherVariableRef matches the references of shells, Compose and Kubernetes, such as $NAME,
+// ${NAME:-default} and $(NAME).
+var isOtherVariableRef = regexp.MustCompile(`^\$(\{.*\}|\([A-Z_]+\)|[A-Z_]{2,})$`).MatchString
+
+const msgVariableForm = "only ${NAME} in the file is replaced by a variable"
+
 // expandedText returns the text of a scalar with its variables expanded. Expansion happens once,
 // after YAML parsing, so a variable may contain any characters.
 //
