@@ -56,7 +56,7 @@ func (f addressForm) parse(text string) (a writtenAddress, err error) {
 		return a, errors.New("is not an address; write host:port, or remove the setting")
 	}
 	switch {
-	case strings.HasPrefix(text, "-"): // YAML joins list entries that are indented differently
+	case strings.HasPrefix(text, "-") && !strings.Contains(text, ":"): // YAML joins list entries that are indented differently
 		return a, errors.New("begins with a dash; in a YAML list, indent all dashes equally and put a space after each")
 	case strings.HasPrefix(text, "#"):
 		return a, errors.New("is a comment inside a value; move it to a line of its own, outside the value")

@@ -257,7 +257,7 @@ func TestTLSFromVariablesAlone(t *testing.T) {
 	const pem = "testdata/tls.pem"
 	c, err := Parse(nil, env{
 		"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_SENTINEL_TLS": "yes", "HOLDFAST_SENTINEL_TLS_SERVER_NAME": "sentinel.internal",
-		"HOLDFAST_REDIS_TLS_VERIFY": "CA", "HOLDFAST_REDIS_TLS_CA_FILE": pem, "HOLDFAST_REDIS_TLS_CERT_FILE": pem, "HOLDFAST_REDIS_TLS_KEY_FILE": pem,
+		"HOLDFAST_REDIS_TLS_VERIFY": "verify-CA", "HOLDFAST_REDIS_TLS_CA_FILE": pem, "HOLDFAST_REDIS_TLS_CERT_FILE": pem, "HOLDFAST_REDIS_TLS_KEY_FILE": pem,
 		"HOLDFAST_LISTEN": "rediss://127.0.0.1", "HOLDFAST_LISTEN_TLS_CERT_FILE": pem, "HOLDFAST_LISTEN_TLS_KEY_FILE": pem, "HOLDFAST_LISTEN_TLS_CLIENT_CA_FILE": pem,
 	}.get)
 	if err != nil {
@@ -293,6 +293,7 @@ func TestSurprisingFormsKeepTheirMeaningAndWarn(t *testing.T) {
 		{"redis.password", `"hunter2\0"`, "hunter2\x00", "control character"},
 		{"vip[0].router_id", "051", "41", "octal number, 41; remove the leading zero if you mean 51"},
 		{"limits.max_clients", "5.000", "5", "is read as 5"},
+		{"sentinel.addresses", "-s1:26379", "[-s1:26379]", "begins with a dash"},
 		{"limits.loops", "1.5", "1", "is read as 1"},
 		{"vip[0].notify_master", `/bin/echo "now master"`, `[/bin/echo "now master"]`, "write a list"},
 		{"listeners[0].master", "“m”", "“m”", "typographic quotes"},
@@ -311,7 +312,7 @@ func TestSurprisingFormsKeepTheirMeaningAndWarn(t *testing.T) {
 		}
 		warnings := strings.Join(config.Warnings(), "\n")
 		if got := valueOf(t, config, c.key); got != c.want || len(config.Warnings()) != 1 || strings.Contains(warnings, "hunter") ||
-			!strings.HasPrefix(warnings, c.key+": ") || !strings.Contains(warnings, c.warning) || !strings.HasSuffix(warnings, lastLine(file)) {
+			!strings.HasPrefix(warnings, c.key) || !strings.Contains(warnings, c.warning) || !strings.HasSuffix(warnings, lastLine(file)) {
 			t.Errorf("%s: %s is read as %s, want %s; warnings: %s", c.key, c.value, got, c.want, warnings)
 		}
 	}
@@ -350,7 +351,7 @@ func TestAmbiguousFormsAreRefusedWithLineAndFix(t *testing.T) {
 		{"sentinel.addresses", "redis://:hunter2,hunter3@s1", "percent-encode"},
 		{"sentinel.addresses", "[s1: 26379]", `contains ": "`},
 		{"sentinel.addresses", "s1 - s2", "begins with a dash"},
-		{"sentinel.addresses", "-s1:26379", "begins with a dash"},
+		{"sentinel.addresses", "-s1", "begins with a dash"},
 		{"sentinel.addresses", "[{host: s1, port: 26379}]", "write host:port"},
 		{"sentinel.addresses", "${HOST:-s1}:26379", "only ${NAME}"},
 		{"sentinel.addresses", "'s1 # production'", "comment"},

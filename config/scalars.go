@@ -134,6 +134,8 @@ var synonyms = [][]string{
 	{"error", "err"},
 	{"console", "text", "plain", "pretty"},
 	{"require", "required"},
+	{"ca", "verify-ca", "authority"},
+	{"full", "verify-full"},
 	{"refuse", "reject", "deny"},
 }
 

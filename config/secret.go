@@ -79,10 +79,11 @@ func (ld *loader) readSecret(prefix string, password *Secret, file string) {
 	}
 }
 
-// blankLines matches the empty lines before and after a password, and its own line break.
+// blankLines matches the lines before and after a password that have only spaces.
 var blankLines = regexp.MustCompile(`^\s*[\r\n]|[\r\n]\s*$`)
 
 func readPassword(file string) (Secret, error) {
 	data, err := readConfiguredFile(file, maxSecretSize)
-	return Secret(blankLines.ReplaceAllString(decodeText(data), "")), err
+	text := strings.TrimRight(decodeText(data), "\r\n")
+	return Secret(blankLines.ReplaceAllString(text, "")), err
 }

@@ -16,7 +16,7 @@ import (
 
 func TestPasswordFileDropsOnlyTrailingNewlines(t *testing.T) {
 	for content, want := range map[string]Secret{
-		"plain": "plain", "line\n": "line", "dos\r\n": "dos", "two\n\n": "two", " kept \t\n": " kept \t", "*&!#%\n": "*&!#%",
+		"plain": "plain", " \n": " ", "line\n": "line", "dos\r\n": "dos", "two\n\n": "two", " kept \t\n": " kept \t", "*&!#%\n": "*&!#%",
 	} {
 		file := filepath.Join(t.TempDir(), "secret")
 		if err := os.WriteFile(file, []byte(content), 0o600); err != nil {

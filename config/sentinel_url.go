@@ -32,7 +32,9 @@ func (ld *loader) resolveSentinelAddresses() (masterKey, master string) {
 			ld.errorf(key, "%v", err)
 			continue
 		}
-		addresses[i] = a.hostPort
+		if addresses[i] = a.hostPort; strings.HasPrefix(a.hostPort, "-") {
+			ld.warn(key, "begins with a dash, which is read as part of the host; in a YAML list, put a space after each dash")
+		}
 		if first, duplicate := seen[e]; duplicate {
 			ld.errorf(key, "%q is a duplicate of %s; remove one", a.hostPort, elementPath("sentinel.addresses", first))
 		} else if ld.checkDialable(key, a.hostPort, e) {
