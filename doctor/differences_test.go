@@ -16,7 +16,7 @@ import (
 
 // pollRealNodes polls a master and its replicas once.
 func pollRealNodes(t *testing.T, master *redistest.Node, replicas ...*redistest.Node) (Snapshot, sentinel.MasterStats) {
-	m := sentinel.MasterStats{View: sentinel.View{Name: "m", State: sentinel.Serving, Master: master.Addr}}
+	m := sentinel.MasterStats{View: sentinel.View{Name: "m", State: sentinel.Serving, Proven: true, Master: master.Addr}}
 	for _, n := range replicas {
 		m.Replicas = append(m.Replicas, sentinel.Replica{Address: n.Addr, Priority: 100})
 	}

@@ -247,7 +247,7 @@ func TestRemediesLastThroughRestart(t *testing.T) {
 func TestRemediesWorkWithTLSAndUsers(t *testing.T) {
 	suite.FullOnly(t, "restarts servers many times")
 	requireRedisCLI(t)
-	ca, err := pki.New(t.TempDir(), "ca")
+	ca, err := pki.NewUntil(t.TempDir(), "ca", time.Now().AddDate(1, 0, 0))
 	if err == nil {
 		err = ca.IssueUntil("server", time.Now().AddDate(1, 0, 0))
 	}
