@@ -108,7 +108,17 @@ func TestSentinelThatAnswersIsNotReportedAsStopped(t *testing.T) {
 	d := deploy(t, redistest.Options{Sentinels: 1, SentinelPassword: "secret"})
 	d.cfg.Sentinel.Password, d.cfg.Sentinel.Addresses = "", append(d.cfg.Sentinel.Addresses, d.Nodes[0].Addr)
 	text := Format(Examine(t.Context(), d.cfg, false))
-	if !strings.Contains(text, "set sentinel.password") || !strings.Contains(text, "not a Sentinel") || strings.Contains(text, "does not answer") || strings.Contains(text, "start it") {
+	if !strings.Contains(text, "set sentinel.password") || !strings.Contains(text, "not a Sentinel") || strings.Contains(text, "has replied") || strings.Contains(text, "does not answer") || strings.Contains(text, "start it") {
+		t.Error(text)
+	}
+}
+
+// A running holdfast keeps serving without Sentinels, which doctor's own view cannot show.
+func TestUnservedMasterIsAboutANewStartIfHoldfastRuns(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Sentinels: 1})
+	d.Sentinels[0].Kill()
+	if text := Format(Examine(t.Context(), d.cfg, true)); !strings.Contains(text, "a holdfast that starts now could not serve master mymaster") || strings.Contains(text, "is not serving") {
 		t.Error(text)
 	}
 }

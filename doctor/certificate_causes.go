@@ -23,9 +23,19 @@ func (s Snapshot) blameCertificates(l *troubleList) {
 // certificateCause returns what t reports, and the problem with a certificate that explains it.
 // cause is "" if there is none.
 func (s Snapshot) certificateCause(t Trouble) (symptom, cause string) {
-	var master string
+	var m sentinel.MasterStats
 	if i := slices.IndexFunc(s.Sentinel.Masters, func(m sentinel.MasterStats) bool { return m.View.Name == t.Master }); i >= 0 {
-		master = s.Sentinel.Masters[i].View.Master
+		m = s.Sentinel.Masters[i]
+	}
+	master := m.View.Master
+	var sentinels, downReplicas []string
+	for _, r := range s.masterReports(t.Master) {
+		sentinels = append(sentinels, r.sentinelAddr)
+	}
+	for _, r := range m.Replicas {
+		if r.Priority != 0 && (isDown(r) || s.isUnreachable(r)) {
+			downReplicas = append(downReplicas, r.Address)
+		}
 	}
 	switch t.ID {
 	case "node-unreachable":
@@ -42,11 +52,21 @@ func (s Snapshot) certificateCause(t Trouble) (symptom, cause string) {
 	case "sentinel-blind":
 		return fmt.Sprintf("Sentinel %s considers master %s down", t.About, t.Master), s.expiredAt(master, t.About)
 	case "sentinels-apart":
-		var sentinels []string
-		for _, r := range s.masterReports(t.Master) {
-			sentinels = append(sentinels, r.sentinelAddr)
-		}
 		return fmt.Sprintf("master %s: some Sentinels cannot reach each other, so a failover may fail", t.Master), s.expiredAt(sentinels...)
+	case "master-stuck":
+		return fmt.Sprintf("master %s has been unavailable for longer than a failover takes", t.Master), s.expiredAt(master)
+	case "promotion-impossible":
+		return fmt.Sprintf("master %s: no replica could take over from %s now", t.Master, master), s.expiredAt(downReplicas...)
+	case "failover-abandoned":
+		switch m.Abandoned.Why {
+		case "no-good-slave":
+			return describeAbandoned(m) + "no replica was eligible", s.expiredAt(downReplicas...)
+		case "not-elected":
+			for _, sn := range s.Sentinel.Sentinels { // holdfast cannot query one with an expired certificate either
+				sentinels = append(sentinels, sn.Address)
+			}
+			return describeAbandoned(m) + "no Sentinel got enough votes", s.expiredAt(sentinels...)
+		}
 	}
 	return "", ""
 }

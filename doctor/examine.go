@@ -50,7 +50,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	poller := NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
 	poller.Poll(ctx)
 	poller.repollIfCopying(ctx)
-	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Config: cfg, Listeners: cfg.Listeners}
+	s := Snapshot{Now: time.Now(), Sentinel: group.Stats(), Nodes: poller.Nodes(), Config: cfg, Listeners: cfg.Listeners, besideRunning: running}
 	s.Proxy = idleProxyStats(cfg, s.Sentinel)
 	if keys := cfg.Handover.Keys(); keys != nil {
 		s.Handover = keys.Current()

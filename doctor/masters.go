@@ -68,7 +68,11 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	}
 	switch {
 	case !v.Serving():
-		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(fmt.Sprintf("master %s is not serving (%s): %s", v.Name, v.State, reason), ": "))
+		text := fmt.Sprintf("master %s is not serving (%s): %s", v.Name, v.State, reason)
+		if s.besideRunning {
+			text = fmt.Sprintf("a holdfast that starts now could not serve master %s: %s", v.Name, reason)
+		}
+		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(text, ": "))
 		trouble.Since, trouble.Unready = m.Unserved, true
 	case m.LoginRefused:
 		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
@@ -158,7 +162,20 @@ const failoverSettleTime = 12 * time.Second
 // justFailedOver reports whether the master changed within failoverSettleTime. A failover that kept
 // the master does not count, because the Sentinels may abandon one after another.
 func (s Snapshot) justFailedOver(m sentinel.MasterStats) bool {
-	return m.View.Serving() && slices.ContainsFunc(m.Failovers, func(f sentinel.Failover) bool { return f.Moved() && s.Now.Sub(f.Served) < failoverSettleTime })
+	return m.View.Serving() && (s.startedDuringFailover(m) ||
+		slices.ContainsFunc(m.Failovers, func(f sentinel.Failover) bool { return f.Moved() && s.Now.Sub(f.Served) < failoverSettleTime }))
+}
+
+// startedDuringFailover reports whether the Sentinels switched to the master within
+// failoverSettleTime, but before this process began to serve it, as with a reload or doctor right
+// after a switchover. The leader switches last, so it is left out.
+func (s Snapshot) startedDuringFailover(m sentinel.MasterStats) bool {
+	reports := slices.DeleteFunc(s.trustedReports(m), func(r masterReport) bool {
+		return r.Address != m.View.Master || strings.Contains(r.Flags, "failover_in_progress")
+	})
+	return m.View.Epoch > 0 && len(m.Failovers) == 0 && len(reports) > 0 && !slices.ContainsFunc(reports, func(r masterReport) bool {
+		return s.Now.Sub(r.RoleSince) >= failoverSettleTime || r.RoleSince.After(m.View.Since)
+	})
 }
 
 // isMasterUp reports whether replicas are expected to be linked to the master. That includes a
@@ -183,19 +200,31 @@ func (s Snapshot) listedReplicas(m sentinel.MasterStats) []sentinel.Replica {
 
 // checkReplicas reports each replica that could not take over, and a master for which none could.
 func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
-	if m.View.Master == "" || s.justFailedOver(m) {
+	if m.View.Master == "" {
 		return
 	}
+	settling := s.justFailedOver(m)
 	if !s.noSentinelAnswers(m) { // otherwise the list and its flags are out of date
 		replicas := s.listedReplicas(m)
 		for _, r := range replicas {
-			s.checkReplica(l, m, r)
+			if !settling || isDown(r) || s.isUnreachable(r) { // a failover explains only a missing link
+				s.checkReplica(l, m, r)
+			}
 		}
-		s.checkPromotion(l, m, replicas)
+		if !settling {
+			s.checkPromotion(l, m, replicas)
+		}
 	}
-	if s.isMasterUp(m) {
+	if !settling && s.isMasterUp(m) {
 		s.checkAcknowledge(l, m)
 	}
+}
+
+// isUnreachable reports whether neither the Sentinels, the master nor holdfast reach r. The
+// Sentinels consider it down only after down-after-milliseconds, and count anew after a failover.
+func (s Snapshot) isUnreachable(r sentinel.Replica) bool {
+	n := s.findNode(r.Address)
+	return strings.Contains(r.Flags, "disconnected") && r.Sync == "" && n.Fault != "" && !errorCode.MatchString(n.Fault)
 }
 
 // checkPromotion reports a master that none of its replicas could replace.
@@ -316,8 +345,10 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		l.add("replica-down", name, r.Address, "replica %s of %s is running, but the Sentinels consider it down and cannot promote it, because it answers with an error: %s", r.Address, name, n.errorReply())
 	case isDown(r) && (masterUp && r.LinkUp && r.Sync == "online" || n.answered()):
 		l.add("replica-down", name, r.Address, "replica %s of %s is running but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
-	case isDown(r):
-		s.suggestReset(l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name), m, r.Address)
+	case isDown(r) || s.isUnreachable(r):
+		if trouble := l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name); isDown(r) {
+			s.suggestReset(trouble, m, r.Address)
+		}
 	case !masterUp:
 		// Without a master no replica is linked, so this is not the replica's problem.
 	case s.checkStuckReplica(l, m, r):

@@ -85,8 +85,9 @@ func (s Snapshot) suggestAppendOnly(t *Trouble, m sentinel.MasterStats, n Node) 
 // nothing shows whether it has writes of its own: the Sentinels' messages advance its offset too.
 // The file's name keeps a second run from replacing it.
 func (s Snapshot) suggestDemotion(t *Trouble, m sentinel.MasterStats, addr string) {
-	if !m.View.Serving() {
-		return // the node may have the only copy of the data
+	if !m.View.Serving() || m.Silent || slices.ContainsFunc(s.trustedReports(m), func(r masterReport) bool { return r.Address == addr }) {
+		t.addText(" once the master replies and the Sentinels agree on it")
+		return // the node may have the only copy of the data, or be the next master
 	}
 	cli := s.nodeCLI(m)
 	host, port, _ := net.SplitHostPort(s.announcedMaster(m))

@@ -13,6 +13,15 @@ import (
 	"holdfast/sentinel"
 )
 
+// forgetRemedy says how to make the Sentinels forget one that is gone, if that is safe now. As long
+// as they list it, holdfast discovers it again.
+func (s Snapshot) forgetRemedy() string {
+	if slices.ContainsFunc(s.Sentinel.Masters, func(m sentinel.MasterStats) bool { return s.resetObstacle(m) != "" }) {
+		return ""
+	}
+	return "; if it is gone permanently and the others still list it, run SENTINEL RESET on each, 30 s apart, while the master is healthy"
+}
+
 // checkSentinels reports the troubles of each Sentinel.
 func (s Snapshot) checkSentinels(l *troubleList) {
 	unmonitored := s.checkUnmonitoredMasters(l)
@@ -25,10 +34,10 @@ func (s Snapshot) checkSentinels(l *troubleList) {
 		case !sn.Connected && sn.Reached:
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s accepts connections, but holdfast cannot query it: %s", sn.Address, sn.Error)
 		case !sn.Connected && sn.Error != "" && !sn.Configured:
-			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map); if it is gone permanently, run SENTINEL RESET on each Sentinel in turn while the master is healthy",
-				sn.Address, sn.Error)
+			l.add("sentinel-unheard", "", sn.Address, "discovered Sentinel %s does not answer: %s; a planned failover that it leads could lose writes; start it, or make it reachable from holdfast (sentinel.address_map)%s",
+				sn.Address, sn.Error, s.forgetRemedy())
 		case !sn.Connected && sn.Error != "":
-			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, make it reachable from holdfast, or remove it from sentinel.addresses", sn.Address, sn.Error)
+			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s does not answer: %s; start it, or make it reachable from holdfast; if the address is wrong, correct sentinel.addresses and reload%s", sn.Address, sn.Error, s.forgetRemedy())
 		case !sn.Connected:
 			l.add("sentinel-unheard", "", sn.Address, "Sentinel %s has not answered yet", sn.Address)
 		case sn.Error != "" && !reported:
@@ -206,6 +215,8 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 		l.add("sentinels-few", name, "", "master %s has only 2 Sentinels, so no failover is possible if one fails; add one, on a third machine", name)
 	case needed >= known && minQuorum <= known:
 		s.suggestQuorum(l.add("quorum-all", name, "", "master %s: the quorum requires all %d Sentinels, so no failover is possible if one fails; lower the quorum on each Sentinel", name, known), m)
+	case known%2 == 0 && m.SightedSentinels < known: // removing a running one could prevent a failover
+		l.add("sentinels-even", name, "", "master %s has %d Sentinels, including %d that holdfast does not reach; if one has been replaced, see sentinel-unheard", name, known, known-m.SightedSentinels)
 	case known%2 == 0:
 		l.add("sentinels-even", name, "", "master %s has %d Sentinels, which is no more fault-tolerant than having %d; add or remove one", name, known, known-1)
 	}
@@ -306,13 +317,19 @@ func (s Snapshot) keepsAbandoning(m sentinel.MasterStats) bool {
 		!m.Affirmed.IsZero() && s.anySentinelReports(m.View.Name, "o_down")) // such a master is served between the attempts
 }
 
+// describeAbandoned returns the text of failover-abandoned up to the cause.
+func describeAbandoned(m sentinel.MasterStats) string {
+	a := m.Abandoned
+	return fmt.Sprintf("master %s: the Sentinels aborted %s, most recently at %s, because ", m.View.Name, countOf(a.Times, "failover"), a.Last.UTC().Format("15:04:05 MST"))
+}
+
 // checkAbandonedFailovers reports why the Sentinels gave up a failover.
 func (s Snapshot) checkAbandonedFailovers(l *troubleList, m sentinel.MasterStats) {
 	if !s.keepsAbandoning(m) {
 		return
 	}
 	a := m.Abandoned
-	t := l.add("failover-abandoned", m.View.Name, "", "master %s: the Sentinels aborted %s, most recently at %s, because ", m.View.Name, countOf(a.Times, "failover"), a.Last.UTC().Format("15:04:05 MST"))
+	t := l.add("failover-abandoned", m.View.Name, "", "%s", describeAbandoned(m))
 	switch {
 	case a.Why == "no-good-slave" && (s.noSentinelAnswers(m) || slices.ContainsFunc(m.Replicas, isEligible)):
 		t.addText("no replica was eligible then; while they consider the master down, they try again after twice failover-timeout")

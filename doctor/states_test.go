@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"strings"
@@ -70,6 +71,28 @@ func sentinelsDie(indexes ...int) change {
 	}
 }
 
+func failedOver(s *Snapshot, m *sentinel.MasterStats) {
+	m.Failovers = []sentinel.Failover{{From: "b:1", To: "a:1", Served: s.Now}}
+}
+
+func expired(addr string) change {
+	return func(s *Snapshot, _ *sentinel.MasterStats) {
+		s.Sentinel.Servers = append(s.Sentinel.Servers, sentinel.ServerCertificates{Address: addr, Chain: []*x509.Certificate{{NotAfter: s.Now}}})
+	}
+}
+
+// mastersSince makes holdfast start a second ago in epoch 1, and each Sentinel know the master for
+// the given time.
+func mastersSince(ages ...time.Duration) change {
+	return func(s *Snapshot, m *sentinel.MasterStats) {
+		m.View.Epoch, m.View.Since = 1, s.Now.Add(-time.Second)
+		for i, age := range ages {
+			r := &s.Sentinel.Sentinels[i].Masters[0]
+			r.Epoch, r.RoleSince = 1, s.Now.Add(-age)
+		}
+	}
+}
+
 func polled(n Node) change {
 	n.Master = "m"
 	return func(s *Snapshot, _ *sentinel.MasterStats) { s.Nodes = append(s.Nodes, n) }
@@ -96,6 +119,11 @@ func TestTroublesFitTheState(t *testing.T) {
 	noAOF := map[string]string{"appendonly": "no"}
 	minReplicas := polled(Node{Address: "c:1", Settings: map[string]string{"min-replicas-to-write": "2"}})
 	fullDisk := polled(Node{Address: "a:1", Unsaved: true, PingError: "MISCONF disk"})
+	const recent, leading = 2 * time.Second, "master,failover_in_progress"
+	disconnected := changeReplica(0, func(r *sentinel.Replica) { r.Flags, r.LinkUp, r.Sync = "slave,disconnected", false, "" })
+	refuses := polled(Node{Address: "b:1", Fault: "connection refused"})
+	staysMaster := changeReplica(0, func(r *sentinel.Replica) { r.Role, r.LinkUp, r.Sync = "master", false, "" })
+	silent := func(_ *Snapshot, m *sentinel.MasterStats) { m.Silent, m.Affirmed = true, time.Time{} }
 	for name, c := range map[string]struct {
 		changes       []change
 		want, wantNot string // in the output of Format
@@ -137,6 +165,24 @@ func TestTroublesFitTheState(t *testing.T) {
 		"replica answers an error":     {[]change{polled(Node{Address: "b:1", Fault: "ERR max number of clients reached"})}, "[node-unreachable]", "firewall"},
 		"old flags of a replica":       {[]change{replicaDies(0), sentinelsDie(0, 1, 2)}, "", "replica-down"},
 		"old TILT":                     {[]change{sentinelsDie(0), func(s *Snapshot, _ *sentinel.MasterStats) { s.Sentinel.Sentinels[0].Tilt = true }}, "", "TILT"},
+
+		"dead replica, not yet down":  {[]change{disconnected, refuses}, "start it if it is stopped  [replica-down]", "replica-unlinked"},
+		"dead replica after failover": {[]change{replicaDies(0), failedOver}, "[replica-down]", "RESET"},
+		"dead old master":             {[]change{disconnected, refuses, failedOver}, "[replica-down]", "RESET"},
+		"Sentinels reconnect":         {[]change{disconnected, failedOver}, "no trouble", ""},
+		"started during a failover":   {[]change{changeReplica(0, unlinked), mastersSince(time.Hour, recent, recent), masterFlags(leading)}, "no trouble", ""},
+		"one Sentinel restarted":      {[]change{changeReplica(0, unlinked), mastersSince(time.Hour, recent, recent)}, "[replica-unlinked]", ""},
+		"Sentinels restarted later":   {[]change{changeReplica(0, unlinked), mastersSince(0, 0, 0)}, "[replica-unlinked]", ""},
+		"demotion":                    {[]change{staysMaster}, "REPLICAOF a 1", "maxmemory"},
+		"demotion, maxmemory":         {[]change{staysMaster, polled(Node{Address: "b:1", Settings: map[string]string{"maxmemory": "1"}})}, "maxmemory", ""},
+		"demotion, master hangs":      {[]change{staysMaster, silent}, "[old-master-stays]", "REPLICAOF"},
+		"demotion, Sentinel names it": {[]change{staysMaster, changeReport(0, func(r *sentinel.Report) { r.Address = "b:1" })}, "[old-master-stays]", "REPLICAOF"},
+		"Sentinel replaced":           {[]change{sentinelsDie(0), func(_ *Snapshot, m *sentinel.MasterStats) { m.KnownSentinels, m.SightedSentinels = 4, 3 }}, "SENTINEL RESET", "remove one"},
+		"expired replica, abandoned":  {[]change{masterDies, replicaDies(0), replicaDies(1), expired("c:1"), abandoned("no-good-slave", 0)}, "c:1 has expired; renew it  [failover-abandoned]", ""},
+		"expired replica, promotion":  {[]change{replicaDies(0), replicaDies(1), expired("c:1")}, "c:1 has expired; renew it  [promotion-impossible]", ""},
+		"expired Sentinel, abandoned": {[]change{masterDies, expired("s1:1"), abandoned("not-elected", 0)}, "s1:1 has expired; renew it  [failover-abandoned]", "split vote"},
+		"expired master":              {[]change{masterDies, allDown, expired("a:1")}, "a:1 has expired; renew it  [master-stuck]", "FAILOVER"},
+		"expired, but still eligible": {[]change{masterDies, expired("c:1"), abandoned("no-good-slave", 0)}, "was eligible", ""},
 
 		"split vote":                  {[]change{masterDies, abandoned("not-elected", 0)}, "SENTINEL CKQUORUM m", "REPLICAS"},
 		"promotion timed out":         {[]change{masterDies, abandoned("slave-timeout", 0)}, "SLAVEOF", "REPLICAS"},

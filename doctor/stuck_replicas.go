@@ -15,7 +15,11 @@ func (s Snapshot) checkStuckReplica(l *troubleList, m sentinel.MasterStats, r se
 	n := s.findNode(r.Address)
 	switch {
 	case s.staysMaster(r, n):
-		s.addOldMasterStays(l, m, r.Address, "which Redis 7.0 refuses while it is over its maxmemory")
+		cause := `and "holdfast doctor" tests whether they may`
+		if limit := n.Settings["maxmemory"]; limit != "" && limit != "0" {
+			cause = "which Redis 7.0 refuses while it is over its maxmemory"
+		}
+		s.addOldMasterStays(l, m, r.Address, cause)
 	case n.copies.failing(len(m.Replicas)):
 		cause := "see its log and the master's for the cause, such as a full disk, repl-timeout or the master's client-output-buffer-limit for replicas"
 		if master := s.findNode(m.View.Master); n.Version.Lacks(master.Version) {

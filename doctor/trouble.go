@@ -76,6 +76,7 @@ type Snapshot struct {
 	Handover *config.KeyMaterial // nil without a handover section
 
 	resolvedAddrs []string // set by Examine: the addresses that Listeners would bind
+	besideRunning bool     // set by Examine: another holdfast runs, and may still serve a master that it found earlier
 }
 
 // Troubles returns all troubles, most severe first.

@@ -7,6 +7,25 @@ import (
 	"time"
 )
 
+// A master that hangs is served until the Sentinels act, so the outage began before the Failover.
+func TestFailoverReasonIncludesEarlierSilence(t *testing.T) {
+	now := time.Now()
+	for status, want := range map[probeStatus]string{statusTimeout: "fenced (after 25s without a reply)", statusMaster: "fenced"} {
+		m := &stateMachine{now: now, addr: "a:1", lastReplyAt: now.Add(-25 * time.Second), view: View{State: Serving}, probes: map[string]probeResult{"a:1": {status: status}}}
+		if m.beginOutage("fenced"); m.outage.Why != want {
+			t.Errorf("got %q, want %q", m.outage.Why, want)
+		}
+	}
+}
+
+func TestReportSaysSinceWhenTheNodeIsMaster(t *testing.T) {
+	var r report
+	r.parseMaster(map[string]string{"role-reported-time": "3600000"})
+	if age := time.Since(publicReport("m", r).RoleSince); age.Round(time.Hour) != time.Hour {
+		t.Errorf("got %v, want an hour", age)
+	}
+}
+
 func TestDetectionFollowsTheQuorum(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	// A Sentinel is "flags last-ok-ping-reply last-ping-sent down-after-milliseconds". holdfast last

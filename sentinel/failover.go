@@ -1,6 +1,7 @@
 package sentinel
 
 import (
+	"fmt"
 	"slices"
 	"time"
 )
@@ -53,6 +54,10 @@ func (o *outage) copyFenceTimes(f *fence) {
 // beginOutage starts an outage if the master is currently served.
 func (m *stateMachine) beginOutage(reason string) {
 	if m.view.State == Serving && !m.outage.active {
+		// A master that hangs is served until the Sentinels act, so clients have already waited.
+		if silence := m.now.Sub(m.lastReplyAt); m.probes[m.addr].status == statusTimeout && !m.lastReplyAt.IsZero() {
+			reason += fmt.Sprintf(" (after %v without a reply)", silence.Round(time.Second))
+		}
 		m.outage = outage{active: true, Failover: Failover{Number: m.failoverNumber() + 1, From: m.view.Master, Began: m.now, Why: reason}}
 	}
 }

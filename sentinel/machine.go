@@ -108,7 +108,7 @@ func newStateMachine(name string, opts options, now time.Time) *stateMachine {
 		oldMasters: make(map[string]oldMaster),
 		probes:     make(map[string]probeResult),
 		counts:     counters{Events: make(map[string]uint64), RejectedReports: make(map[string]uint64)},
-		view:       View{Name: name, Seq: 1, Reason: "no Sentinel has replied yet", Since: now, stats: new(atomic.Pointer[MasterStats])},
+		view:       View{Name: name, Seq: 1, Reason: reasonNoReport, Since: now, stats: new(atomic.Pointer[MasterStats])},
 	}
 }
 

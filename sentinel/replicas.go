@@ -60,9 +60,7 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 		if n, err := strconv.Atoi(fields["slave-priority"]); err == nil {
 			replica.Priority = n
 		}
-		if ms, err := strconv.ParseUint(fields["role-reported-time"], 10, 40); err == nil {
-			replica.RoleSince = time.Now().Add(-time.Duration(ms) * time.Millisecond)
-		}
+		replica.RoleSince = parseRoleSince(fields)
 		replica.Refused = r.ineligibleReason(fields, replica.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"
 		// and master-host as "?", so only master-host is reliable.

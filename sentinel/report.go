@@ -30,6 +30,7 @@ type report struct {
 	quorum        int
 	downAfter     time.Duration // down-after-milliseconds
 	pings         pingTimes
+	roleSince     time.Time // see Report.RoleSince
 	replicas      []Replica
 	peers         []member // the other Sentinels that it knows
 	noPeers       bool     // it knows no other Sentinel
@@ -66,11 +67,20 @@ func (r *report) parseMaster(fields map[string]string) {
 	if ms, err := strconv.ParseInt(fields["down-after-milliseconds"], 10, 64); err == nil {
 		r.downAfter = time.Duration(min(ms, int64(time.Hour/time.Millisecond))) * time.Millisecond
 	}
-	r.pings = parsePingTimes(fields)
+	r.pings, r.roleSince = parsePingTimes(fields), parseRoleSince(fields)
 	r.flags, r.failoverState = fields["flags"], fields["failover-state"]
 	if r.failoverState == "none" {
 		r.failoverState = ""
 	}
+}
+
+// parseRoleSince returns when the Sentinel first saw a node in its role, or the zero time.
+func parseRoleSince(fields map[string]string) time.Time {
+	ms, err := strconv.ParseUint(fields["role-reported-time"], 10, 40)
+	if err != nil {
+		return time.Time{}
+	}
+	return time.Now().Add(-time.Duration(ms) * time.Millisecond)
 }
 
 // parsePeers parses the reply to SENTINEL SENTINELS. The list is capped, because every Sentinel is

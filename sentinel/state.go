@@ -79,6 +79,9 @@ func (m *stateMachine) downVotes(t sentinelTally) int {
 	return n
 }
 
+// reasonNoReport is also true of Sentinels that reply with an error, such as NOAUTH.
+const reasonNoReport = "no Sentinel has named the master yet"
+
 // becomeUnknown sets the state Unknown, with a reason that says what is missing. The state is
 // Unknown only from startup until the first configuration is accepted.
 func (m *stateMachine) becomeUnknown(t sentinelTally) {
@@ -92,7 +95,7 @@ func (m *stateMachine) becomeUnknown(t sentinelTally) {
 	case t.known == 0 && len(m.sentinels) > 0:
 		m.setState(Unknown, probeResult{}, fmt.Sprintf("no Sentinel monitors a master named %q", m.name))
 	default:
-		m.setState(Unknown, probeResult{}, "no Sentinel has replied yet")
+		m.setState(Unknown, probeResult{}, reasonNoReport)
 	}
 }
 

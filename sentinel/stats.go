@@ -111,6 +111,7 @@ type Report struct {
 	Alone     bool      `json:"-"` // the Sentinel knows no other Sentinel
 	Apart     []string  `json:"-"` // ids of Sentinels that this one cannot reach
 	Replicas  []Replica `json:"-"`
+	RoleSince time.Time `json:"-"` // when the Sentinel switched to this master, started or was reset; zero if unknown
 }
 
 // Abandoned counts failovers that Sentinels aborted (-failover-abort-* events).
@@ -312,6 +313,6 @@ func publicReport(name string, r report) Report {
 	return Report{
 		Name: name, Known: !r.unknownMaster, Address: r.addr, Announced: r.announced, Own: r.isOwnListener, Epoch: r.epoch,
 		Flags: r.flags, Stage: r.failoverState, Quorum: r.quorum,
-		Alone: r.noPeers, Apart: r.downPeers, Replicas: r.replicas,
+		Alone: r.noPeers, Apart: r.downPeers, Replicas: r.replicas, RoleSince: r.roleSince,
 	}
 }
