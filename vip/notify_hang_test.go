@@ -27,7 +27,7 @@ func TestHungNotifyCommandDelaysNothing(t *testing.T) {
 	n := startNode(t, l.Nodes[0], nodeOptions{}, high)
 	owners.Await(t, "n1")
 	n.awaitStats(t, "adverts to continue while the command hangs", func(st Stats) bool { return fileExists(dir, "begun") && st.Sent > 3 })
-	startNode(t, l.Nodes[1], nodeOptions{}, low)
+	startNode(t, l.Nodes[1], nodeOptions{}, low).awaitStats(t, "the backup to hear the master", func(st Stats) bool { return st.Received > 0 })
 	stopped := time.Now()
 	n.Signal(syscall.SIGTERM)
 	owners.Await(t, "n2")
