@@ -78,6 +78,9 @@ func (out metricSink) routers(routers []vip.Stats) {
 			out.gauge("vip_state", "1 for the current VRRP state of this node, 0 for the other states.", boolToFloat(state == r.State), "state", string(state), "vip", r.Name)
 			out.counter("vip_transitions_total", "VRRP state changes of this node, by the state entered.", uint64(r.Transitions[state]), "state", string(state), "vip", r.Name)
 		}
+		for _, a := range r.Addresses {
+			out.gauge("vip_address_owned", "1 if this node is the VRRP master for the virtual address, otherwise 0.", boolToFloat(r.State == vip.Master), "address", a.String(), "vip", r.Name)
+		}
 		out.gauge("vip_state_since_timestamp_seconds", "Unix time of the last VRRP state change.", unixSeconds(r.Since), labels...)
 		out.gauge("vip_priority", "Effective VRRP priority of this node, including prefer_local_master.", float64(r.Priority.Effective), labels...)
 		out.counter("vip_adverts_sent_total", "VRRP adverts sent.", r.Sent, labels...)
