@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"regexp"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -27,7 +28,7 @@ func startPrometheus(t *testing.T, p *process) prometheus {
 	prom := prometheus{t, freeAddr(t)}
 	rules := writeTempFile(t, regexp.MustCompile(`\n *for: .*`).ReplaceAllString(readRepoFile(t, "deploy/alerts.yaml"), ""))
 	file := writeTempFile(t, fmt.Sprintf(`global: {scrape_interval: 1s, evaluation_interval: 1s}
-scrape_configs: [{job_name: holdfast, static_configs: [{targets: ["%s"]}]}]
+scrape_configs: [{job_name: proxies, static_configs: [{targets: ["%s"]}]}]
 rule_files: ["%s"]
 `, p.health, rules))
 	process, err := rig.StartProcess(nil, exec.Command("prometheus",
@@ -71,8 +72,8 @@ func (p prometheus) await(query string) []map[string]string {
 }
 
 // checkDashboard checks that every variable and query in deploy/grafana.json returns data with the
-// labels used in its legend.
-func (p prometheus) checkDashboard() {
+// labels used in its legend. It returns the last query of each panel, by title.
+func (p prometheus) checkDashboard() map[string]string {
 	p.Helper()
 	var dashboard struct {
 		Templating struct {
@@ -86,15 +87,20 @@ func (p prometheus) checkDashboard() {
 	if err := json.Unmarshal([]byte(readRepoFile(p.T, "deploy/grafana.json")), &dashboard); err != nil || len(dashboard.Panels) == 0 {
 		p.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
+	expandVars := strings.NewReplacer("$job", "proxies", "$master", ".*", "$instance", ".*", "$__rate_interval", "1m")
 	for _, v := range dashboard.Templating.List {
 		if v.Type == "query" {
-			p.await(regexp.MustCompile(`^label_values\((\w+), (\w+)\)$`).ReplaceAllString(v.Query, `$1{$2!=""}`))
+			p.await(regexp.MustCompile(`^label_values\((\w+)(?:\{(.*)\})?, (\w+)\)$`).ReplaceAllString(expandVars.Replace(v.Query), `$1{$3!="",$2}`))
 		}
 	}
-	expandVars := strings.NewReplacer("$master", ".*", "$instance", ".*", "$__rate_interval", "1m")
+	queries := make(map[string]string)
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
-			found := p.await(strings.TrimSuffix(expandVars.Replace(target.Expr), " > 0"))
+			if !strings.Contains(target.Expr, `job="$job"`) {
+				p.Errorf("%s: %s mixes the deployments of all jobs", panel.Title, target.Expr)
+			}
+			queries[panel.Title] = expandVars.Replace(target.Expr)
+			found := p.await(strings.TrimSuffix(queries[panel.Title], " > 0"))
 			for _, label := range regexp.MustCompile(`\{\{(\w+)\}\}`).FindAllStringSubmatch(target.LegendFormat, -1) {
 				for _, labels := range found {
 					if labels[label[1]] == "" {
@@ -104,10 +110,11 @@ func (p prometheus) checkDashboard() {
 			}
 		}
 	}
+	return queries
 }
 
 // A real Prometheus has data for the whole dashboard, and its alerts fire when the deployment
-// breaks.
+// breaks and when holdfast is killed.
 func TestDashboardAndAlertsWorkInPrometheus(t *testing.T) {
 	redistest.RequireRoot(t) // for CAP_NET_ADMIN
 	redistest.RequirePrograms(t, "prometheus")
@@ -121,7 +128,7 @@ func TestDashboardAndAlertsWorkInPrometheus(t *testing.T) {
 	if err := c.Failover(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	prom.checkDashboard()
+	panels := prom.checkDashboard()
 
 	user := p.dial(t)
 	user.expect(t, "SET key value", "+OK")
@@ -158,4 +165,9 @@ func TestDashboardAndAlertsWorkInPrometheus(t *testing.T) {
 	} {
 		prom.await(fmt.Sprintf(`ALERTS{alertname="Holdfast%s",alertstate="firing"}`, name))
 	}
+
+	p.signal(t, syscall.SIGKILL)
+	prom.await(`ALERTS{alertname="HoldfastDown",alertstate="firing"} and on (job) ALERTS{alertname="HoldfastAbsent",alertstate="firing"}` +
+		` and on (job) ALERTS{alertname="HoldfastAddressOwners",alertstate="firing",address="192.0.2.100"}`)
+	prom.await("(" + panels["Serving"] + ") == 0")
 }
