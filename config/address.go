@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"strconv"
@@ -97,26 +96,19 @@ func expandTemplate(text string) (string, error) {
 	if !strings.Contains(text, "{{") {
 		return text, nil
 	}
-	if selectsByEmptyName(text) {
-		return "", fmt.Errorf("%q contains an empty name, which would match any interface", text)
-	}
-	expanded, err := template.Parse(text)
-	return strings.TrimSpace(expanded), err
-}
-
-// selectsByEmptyName reports whether a template selects interfaces by an empty pattern, which is
-// typically the result of an unset variable. It executes the template to find out, because an empty
-// string is harmless elsewhere, for example as the separator of join. Other errors are left to
-// template.Parse.
-func selectsByEmptyName(text string) (empty bool) {
+	// An empty pattern is typically the result of an unset variable. It is detected while the template
+	// runs, because an empty string is harmless elsewhere, for example as the separator of join.
+	empty := false
 	recordEmpty := func(find func(string) (string, error)) func(string) (string, error) {
 		return func(name string) (string, error) {
 			empty = empty || name == ""
 			return find(name)
 		}
 	}
-	t, err := gotemplate.New("").
+	// template.Parse does not allow functions to be replaced.
+	t, err := gotemplate.New("sockaddr.Parse").Option("missingkey=error").
 		Funcs(template.SourceFuncs).Funcs(template.SortFuncs).Funcs(template.FilterFuncs).Funcs(template.HelperFuncs).
+		Funcs(routeFuncs()).
 		Funcs(gotemplate.FuncMap{
 			"GetInterfaceIP":  recordEmpty(sockaddr.GetInterfaceIP),
 			"GetInterfaceIPs": recordEmpty(sockaddr.GetInterfaceIPs),
@@ -126,12 +118,20 @@ func selectsByEmptyName(text string) (empty bool) {
 			},
 		}).Parse(text)
 	if err != nil {
-		return false
+		return "", fmt.Errorf("unable to parse template %+q: %w", text, err)
 	}
-	if all, err := sockaddr.GetAllInterfaces(); err == nil {
-		_ = t.Execute(io.Discard, all)
+	all, err := sockaddr.GetAllInterfaces()
+	if err != nil {
+		return "", fmt.Errorf("unable to query interface addresses: %w", err)
 	}
-	return empty
+	var expanded strings.Builder
+	switch err := t.Execute(&expanded, all); {
+	case empty:
+		return "", fmt.Errorf("%q contains an empty name, which would match any interface", text)
+	case err != nil:
+		return "", fmt.Errorf("unable to execute sockaddr input %+q: %w", text, err)
+	}
+	return strings.TrimSpace(expanded.String()), nil
 }
 
 // decodeIP sets ip from an IP address, a template that yields one, or a CIDR whose prefix length is
