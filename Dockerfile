@@ -1,22 +1,32 @@
-# docker run -e HOLDFAST_SENTINELS=sentinel:26379 -e HOLDFAST_MASTER=mymaster -p 6379:6379 holdfast
-FROM golang:1.26 AS build
+# "make image" builds this file. docs/docker.md shows how to run the image.
+
+# Go cross-compiles, so another architecture needs no emulator. podman 4 and Docker without
+# BuildKit do not set BUILDPLATFORM here.
+ARG COMPILE_ON=${BUILDPLATFORM:-linux/amd64}
+FROM --platform=$COMPILE_ON docker.io/library/golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
+ARG TARGETARCH
 ARG VERSION=unknown
 ARG COMMIT=unknown
-RUN make build VERSION="$VERSION" COMMIT="$COMMIT"
+RUN GOARCH="$TARGETARCH" make build VERSION="$VERSION" COMMIT="$COMMIT"
 
-# The binary is static and writes no file, so the image needs nothing else.
-# Virtual addresses (vip) need the host's network and capabilities, which
-# Docker gives only to root: docker run --network host --user 0 --cap-drop ALL
-# --cap-add NET_ADMIN --cap-add NET_RAW --cap-add SYS_NICE
+# The binary is static and writes no file.
 FROM scratch
-COPY --from=build /src/bin/holdfast /holdfast
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY --from=build /src/LICENSE /src/bin/holdfast /
+ARG VERSION=unknown
+ARG COMMIT=unknown
+LABEL org.opencontainers.image.title="holdfast" \
+      org.opencontainers.image.description="One Redis address in front of a Sentinel cluster" \
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.version="$VERSION" \
+      org.opencontainers.image.revision="$COMMIT"
 USER 65532:65532
 EXPOSE 6379 9121
-# Requests /healthz from HOLDFAST_HEALTH or the default address.
+# Requests /healthz at the address in /etc/holdfast/holdfast.yaml or HOLDFAST_HEALTH, or at the default.
 HEALTHCHECK --interval=10s --timeout=6s --start-period=5s CMD ["/holdfast", "health"]
 ENTRYPOINT ["/holdfast"]
 CMD ["run"]

@@ -15,6 +15,8 @@ COMMIT  ?= $(shell git rev-parse --short=12 HEAD 2>/dev/null || echo unknown)
 
 PROGRAM ?= bin/holdfast
 PREFIX  ?= /usr/local
+IMAGE   ?= holdfast
+ENGINE  ?= $(shell docker info >/dev/null 2>&1 && echo docker || echo podman)
 
 FUZZTIME    ?= 30s
 NFPM        := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
@@ -24,7 +26,7 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 # haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
 export PATH := $(PATH):/usr/sbin:/sbin:$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
 
-.PHONY: build install test test-full check lint format vet cross staticcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
+.PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
 
 COMPILE = CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
@@ -58,8 +60,12 @@ test: redis
 test-full: deps
 	$(SUITE) -full $(ARGS)
 
+# ARGS="-local-images -run Compose" selects tests and does not try a registry.
+test-containers: container-deps
+	CGO_ENABLED=0 go test -trimpath -tags containers -count 1 -timeout 40m -v ./internal/containers -engine $(ENGINE) $(ARGS)
+
 check:
-	for target in lint test test-full; do $(MAKE) --no-print-directory $$target; done
+	for target in lint test test-full test-containers; do $(MAKE) --no-print-directory $$target; done
 
 lint: format vet cross staticcheck
 
@@ -114,6 +120,8 @@ deps:
 		[ "$${CI:-}" != true ]
 	fi
 
+container-deps:
+
 # Shows a planned failover and a crash in a temporary cluster. Needs only Redis. After make deps,
 # ARGS="-server valkey-9" selects a newer server, also for chaos and soak. Both binaries are compiled
 # in one command, which is faster.
@@ -153,8 +161,12 @@ fuzz:
 		done
 	done
 
+# PLATFORM=linux/arm64 builds for that architecture. podman's own format has no HEALTHCHECK.
 image:
-	docker build --build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) -t holdfast:$(VERSION) -t holdfast:latest .
+	BUILDAH_FORMAT=docker $(ENGINE) build $(BUILD_OPTIONS) \
+		--build-arg COMPILE_ON=linux/$(subst x86_64,amd64,$(subst aarch64,arm64,$(shell uname -m))) \
+		$(if $(PLATFORM),--platform $(PLATFORM) --build-arg TARGETARCH=$(word 2,$(subst /, ,$(PLATFORM)))) \
+		--build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) -t $(IMAGE):$(VERSION) -t $(IMAGE):latest .
 
 # Builds a .deb and an archive of the same files for each architecture, with checksums, in dist/.
 # Versions sort as in Debian: v1.2.0-rc1, then v1.2.0, then later commits. Without a version tag,

@@ -1,0 +1,51 @@
+# A patch for the StatefulSet of your Redis: if a stopping pod has the master, holdfast switches over
+# before Redis and Sentinel get TERM. Set the image, the master's name and the containers' names, then:
+#
+#   kubectl patch statefulset NAME --patch-file redis-sidecar.yaml
+#
+# Kubernetes runs the preStop hooks of all containers at once, and each hook delays only its own
+# container. So Redis and Sentinel wait until holdfast has run its hook and closed its port.
+spec:
+  template:
+    spec:
+      # The switchover takes at most 30 s. The rest is for Redis to save its data.
+      terminationGracePeriodSeconds: 90
+      containers:
+        - name: redis
+          lifecycle:
+            preStop:
+              exec:
+                command: [sh, -c, "while redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+        - name: sentinel
+          lifecycle:
+            preStop:
+              exec:
+                command: [sh, -c, "while redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+        # Serves no applications. It must not be an init container, which would be stopped last.
+        - name: holdfast
+          image: holdfast
+          imagePullPolicy: IfNotPresent
+          env:
+            - {name: HOLDFAST_SENTINELS, value: "127.0.0.1:26379"}
+            - {name: HOLDFAST_MASTER, value: mymaster}
+            - {name: HOLDFAST_LISTEN, value: "127.0.0.1:6390"}
+            # The default, 9121, is also the port of redis_exporter.
+            - {name: HOLDFAST_HEALTH, value: "127.0.0.1:9190"}
+            - name: HOLDFAST_REDIS_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: redis, key: password, optional: true}
+            - name: HOLDFAST_SENTINEL_PASSWORD
+              valueFrom:
+                secretKeyRef: {name: redis, key: sentinel-password, optional: true}
+          lifecycle:
+            preStop:
+              exec:
+                command: [/holdfast, switchover, --if-local, --fence-writers]
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+          securityContext:
+            runAsNonRoot: true
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+            seccompProfile: {type: RuntimeDefault}
