@@ -52,9 +52,7 @@ func runInNamespaces() (code int, err error) {
 	return cmd.ProcessState.ExitCode(), nil
 }
 
-// Without cgroups, containers stay in the test's own cgroup and the machine's are not changed.
 const containersConf = `[containers]
-cgroups = "disabled"
 log_driver = "k8s-file"
 default_ulimits = ["nofile=%[2]d:%[2]d", "nproc=%[3]d:%[3]d"]
 [engine]
@@ -63,9 +61,16 @@ cgroup_manager = "cgroupfs"
 events_logger = "file"
 pull_policy = "never"
 tmp_dir = "%[1]s/libpod"
+[engine.runtimes]
+crun = ["%[1]s/crun"]
 [network]
 network_backend = "netavark"
 network_config_dir = "%[1]s/networks"
+`
+
+// Containers stay in the test's own cgroup. podman's setting cgroups = "disabled" breaks pods.
+const runtimeScript = `#!/bin/sh
+PATH=/usr/local/bin:/usr/bin exec crun --cgroup-manager=disabled "$@"
 `
 
 const storageConf = `[storage]
@@ -82,10 +87,8 @@ func setUpPodman(dir string) error {
 	if _, err := output(exec.Command("ip", "link", "set", "lo", "up")); err != nil {
 		return err
 	}
-	// crun does not support a cgroup v2 mount beside v1 mounts. Most machines have none.
-	_ = unix.Unmount("/sys/fs/cgroup/unified", unix.MNT_DETACH)
-	// podman keeps its locks, its blob cache and the mounts of network namespaces in fixed places.
-	for _, shared := range []string{"/dev/shm", "/var/lib/containers", "/run/netns", "/run/crun"} {
+	// Hide the machine's cgroups, and the fixed places where podman keeps locks, caches and mounts.
+	for _, shared := range []string{"/sys/fs/cgroup", "/dev/shm", "/var/lib/containers", "/run/netns", "/run/crun"} {
 		if err := errors.Join(os.MkdirAll(shared, 0o755), unix.Mount("tmpfs", shared, "tmpfs", 0, "")); err != nil {
 			return fmt.Errorf("cannot mount a private %s: %w", shared, err)
 		}
@@ -100,6 +103,7 @@ func setUpPodman(dir string) error {
 	err := errors.Join(
 		os.WriteFile(containers, fmt.Appendf(nil, containersConf, dir, min(files.Max, 1<<20), min(processes.Max, 1<<20)), 0o644),
 		os.WriteFile(storage, fmt.Appendf(nil, storageConf, dir), 0o644),
+		os.WriteFile(filepath.Join(dir, "crun"), []byte(runtimeScript), 0o755),
 		os.Setenv("CONTAINERS_CONF", containers),
 		os.Setenv("CONTAINERS_STORAGE_CONF", storage),
 		os.Setenv("DISABLE_HC_SYSTEMD", "true"),

@@ -10,7 +10,8 @@ import (
 // redisNetwork is the network that docs/docker.md names.
 const redisNetwork = "redis"
 
-// cluster is what a user already has: a master, a replica, and sentinel-1 to sentinel-3.
+// cluster is what a user already has: a master, a replica, and sentinel-1 to sentinel-3, which
+// also share the name redis-sentinel.
 type cluster struct {
 	master, replica container
 	sentinels       []container
@@ -35,7 +36,11 @@ func startCluster(t *testing.T, password string) cluster {
 	t.Helper()
 	createNetwork(t, redisNetwork)
 	start := func(alias, config, options string) container {
-		args := []string{"--network", redisNetwork, "--network-alias", alias, redisImage}
+		args := []string{"--network", redisNetwork, "--network-alias", alias}
+		if options == "--sentinel" { // as a headless Service does
+			args = append(args, "--network-alias", "redis-sentinel")
+		}
+		args = append(args, redisImage)
 		return startContainer(t, append(args, serverCommand(alias, config, options)...)...)
 	}
 	c := cluster{master: start("redis-1", nodeConfig(password), "")}
