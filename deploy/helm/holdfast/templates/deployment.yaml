@@ -1,0 +1,69 @@
+{{- $v := .Values -}}
+{{- $text := include "holdfast.config" . -}}
+{{- $config := fromYaml $text -}}
+{{- $selector := include "holdfast.selector" . | fromYaml -}}
+
+{{- /* 45 s is hold.max_wait with Sentinel's default down-after-milliseconds. */ -}}
+{{- $wait := 45 -}}
+{{- range append $config.listeners ($config.hold | default dict) -}}
+  {{- if and .max_wait (ne (toString .max_wait) "auto") -}}
+    {{- $wait = max $wait (include "holdfast.seconds" .max_wait) -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $affinity := deepCopy $v.affinity -}}
+{{- if and $v.podAntiAffinityPreset (not (hasKey $affinity "podAntiAffinity")) -}}
+  {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) -}}
+  {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}
+  {{- $hard := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) -}}
+  {{- $_ := set $affinity "podAntiAffinity" (eq $v.podAntiAffinityPreset "hard" | ternary $hard $soft) -}}
+{{- end -}}
+
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{- include "holdfast.metadata" (dict "root" .) | nindent 2 }}
+spec:
+  replicas: {{ int $v.replicaCount }}
+  selector:
+    matchLabels: {{- toYaml $selector | nindent 6 }}
+  strategy:
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+  template:
+    metadata:
+      labels: {{- include "holdfast.strings" (list $selector $v.podLabels $v.commonLabels) | nindent 8 }}
+      annotations: {{- include "holdfast.strings" (list (dict "checksum/config" (sha256sum $text)) $v.podAnnotations $v.commonAnnotations) | nindent 8 }}
+    spec:
+      {{- include "holdfast.pod" . | nindent 6 }}
+      # The preStop hook, drain.timeout, and a margin.
+      terminationGracePeriodSeconds: {{ add $v.preStopSleepSeconds (include "holdfast.seconds" (($config.drain).timeout | default 10)) 40 }}
+      {{- with $affinity }}
+      affinity: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $v.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        - {{ hasKey . "labelSelector" | ternary . (set (deepCopy .) "labelSelector" (dict "matchLabels" $selector)) | toJson }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: holdfast
+          {{- include "holdfast.container" . | nindent 10 }}
+          args: [run, -c, /etc/holdfast/holdfast.yaml]
+          ports:
+            {{- range $name, $port := include "holdfast.ports" . | fromYaml }}
+            - {name: {{ $name }}, containerPort: {{ $port }}}
+            {{- end }}
+            - {name: health, containerPort: 9121}
+          livenessProbe:
+            httpGet: {path: /healthz, port: health}
+            timeoutSeconds: 3
+          readinessProbe:
+            httpGet: {path: /readyz, port: health}
+            periodSeconds: 2
+            # Stay ready for as long as commands wait for a new master.
+            failureThreshold: {{ add (div $wait 2) 3 }}
+          {{- if $v.preStopSleepSeconds }}
+          lifecycle:
+            preStop:
+              sleep: {seconds: {{ int $v.preStopSleepSeconds }}}
+          {{- end }}
