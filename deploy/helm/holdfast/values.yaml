@@ -41,6 +41,7 @@ clients:
   auth:
     existingSecret: ""
     existingSecretPasswordKey: password
+  # The certificate should cover NAME.NAMESPACE.svc.cluster.local, the Service's full name.
   tls:
     enabled: false
     existingSecret: ""
@@ -50,7 +51,8 @@ clients:
     certCAFilename: ""
 
 # Other keys of a listener in config.example.yaml, such as {mode: dedicated, acknowledge: 1}.
-# networks and proxy_protocol also apply to the two ports below, and redis to the replica port.
+# Those that limit access also apply to the replica port; networks and proxy_protocol also to the
+# Sentinel endpoint.
 listener: {}
 
 # A second port that only replicas serve (docs/replicas.md).

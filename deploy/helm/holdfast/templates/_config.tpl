@@ -2,17 +2,13 @@
 {{- define "holdfast.secrets" -}}
 {{- $v := .Values -}}
 {{- $secrets := dict -}}
-{{- $logins := dict "redis-auth" $v.auth "sentinel-auth" $v.sentinel.auth "client-auth" $v.clients.auth -}}
-{{- if $v.sentinelEndpoint.enabled -}}
-  {{- $_ := set $logins "endpoint-auth" $v.sentinelEndpoint.auth -}}
-{{- end -}}
-{{- range $volume, $auth := $logins -}}
+{{- range $volume, $auth := dict "redis-auth" $v.auth "sentinel-auth" $v.sentinel.auth "client-auth" $v.clients.auth "endpoint-auth" $v.sentinelEndpoint.auth -}}
   {{- if $auth.existingSecret -}}
     {{- $_ := set $secrets $volume (dict "name" (tpl $auth.existingSecret $) "keys" (list $auth.existingSecretPasswordKey)) -}}
   {{- end -}}
 {{- end -}}
 {{- range $volume, $tls := dict "redis-tls" $v.tls "client-tls" $v.clients.tls -}}
-  {{- if and $tls.enabled $tls.existingSecret -}}
+  {{- if $tls.existingSecret -}}
     {{- $keys := list $tls.certCAFilename $tls.certFilename $tls.certKeyFilename | compact | uniq -}}
     {{- $_ := set $secrets $volume (dict "name" (tpl $tls.existingSecret $) "keys" $keys) -}}
   {{- end -}}
@@ -83,6 +79,9 @@ client_ca_file: /secrets/client-tls/{{ . }}
     {{- fail (printf "%s.existingSecret needs %s.enabled=true" $path $path) -}}
   {{- end -}}
 {{- end -}}
+{{- if and $v.sentinelEndpoint.auth.existingSecret (not $v.sentinelEndpoint.enabled) -}}
+  {{- fail "sentinelEndpoint.auth.existingSecret needs sentinelEndpoint.enabled=true" -}}
+{{- end -}}
 {{- if and $v.clients.tls.enabled (not $v.clients.tls.existingSecret) -}}
   {{- fail "clients.tls.enabled needs clients.tls.existingSecret" -}}
 {{- end -}}
@@ -113,27 +112,28 @@ client_ca_file: /secrets/client-tls/{{ . }}
 {{- end -}}
 
 {{- $listeners := list -}}
+{{- $main := $v.listener | default dict -}}
 {{- range $name, $port := include "holdfast.ports" . | fromYaml -}}
   {{- $listener := include "holdfast.login" (list "client-auth" $v.clients.auth) | fromYaml -}}
   {{- $role := "master" -}}
-  {{- $keys := $v.listener -}}
+  {{- $keys := $main -}}
   {{- $path := "listener" -}}
   {{- if eq $name "replicas" -}}
     {{- $role = "replica" -}}
-    {{- $keys = mergeOverwrite (pick $v.listener "networks" "proxy_protocol" "redis" "password" "password_file" "trust" "tls" | deepCopy) $v.replicaPort.listener -}}
+    {{- $keys = mergeOverwrite (pick $main "networks" "proxy_protocol" "redis" "password" "password_file" "trust" "tls" | deepCopy) ($v.replicaPort.listener | default dict) -}}
     {{- $path = "replicaPort.listener" -}}
   {{- else if eq $name "sentinel" -}}
     {{- $role = "sentinel" -}}
     {{- $listener = include "holdfast.login" (list "endpoint-auth" $v.sentinelEndpoint.auth) | fromYaml -}}
-    {{- $keys = pick $v.listener "networks" "proxy_protocol" "tls" -}}
+    {{- $keys = pick $main "networks" "proxy_protocol" "tls" -}}
   {{- end -}}
   {{- $listener = merge $listener (dict "address" (printf "0.0.0.0:%v" $port) "master" $v.sentinel.masterSet "role" $role) -}}
   {{- if $v.clients.tls.enabled -}}
     {{- $_ := set $listener "tls" (include "holdfast.clientTLS" $v.clients.tls | fromYaml) -}}
   {{- end -}}
   {{- include "holdfast.addKeys" (list $listener $keys $path) -}}
-  {{- /* Without announce, the endpoint would name a pod, which a client would keep after the pod is gone. */ -}}
-  {{- if and (ne $role "sentinel") (not $listener.announce) -}}
+  {{- /* Without announce, the Sentinel endpoint would name a pod. The test pod also connects to this address. */ -}}
+  {{- if not $listener.announce -}}
     {{- $_ := set $listener "announce" (printf "%s:%v" (include "holdfast.host" $) (get $v.service.ports $name)) -}}
   {{- end -}}
   {{- $listeners = append $listeners $listener -}}
@@ -143,9 +143,9 @@ client_ca_file: /secrets/client-tls/{{ . }}
 {{- if $redis -}}
   {{- $_ := set $config "redis" $redis -}}
 {{- end -}}
-{{- include "holdfast.addKeys" (list $config (deepCopy $v.config) "config") -}}
+{{- include "holdfast.addKeys" (list $config ($v.config | default dict | deepCopy) "config") -}}
 
-{{- $quarter := div (include "holdfast.bytes" (($v.resources.limits).memory | default 0)) 4 -}}
+{{- $quarter := div (include "holdfast.bytes" ((($v.resources).limits).memory | default 0)) 4 -}}
 {{- if and $quarter (lt $quarter 268435456) -}}
   {{- $_ := merge $config (dict "hold" (dict "max_bytes" $quarter)) -}}
 {{- end -}}

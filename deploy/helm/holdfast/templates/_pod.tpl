@@ -3,13 +3,13 @@
 {{- $v := .Values -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
-{{- with concat (($v.global).imagePullSecrets | default list) $v.image.pullSecrets }}
+{{- with concat (($v.global).imagePullSecrets | default list) ($v.image.pullSecrets | default list) }}
 imagePullSecrets:
   {{- range . }}
   - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
   {{- end }}
 {{- end }}
-{{- if $v.podSecurityContext.enabled }}
+{{- if ($v.podSecurityContext).enabled }}
 securityContext: {{- omit $v.podSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
 {{- range $key, $value := pick $v "serviceAccountName" "priorityClassName" "tolerations" }}
@@ -54,7 +54,7 @@ env: {{- toYaml . | nindent 2 }}
 {{- with $v.resources }}
 resources: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- if $v.containerSecurityContext.enabled }}
+{{- if ($v.containerSecurityContext).enabled }}
 securityContext: {{- omit $v.containerSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
 terminationMessagePolicy: FallbackToLogsOnError

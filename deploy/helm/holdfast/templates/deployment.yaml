@@ -11,7 +11,7 @@
   {{- end -}}
 {{- end -}}
 
-{{- $affinity := deepCopy $v.affinity -}}
+{{- $affinity := $v.affinity | default dict | deepCopy -}}
 {{- if and $v.podAntiAffinityPreset (not (hasKey $affinity "podAntiAffinity")) -}}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) -}}
   {{- $soft := dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) -}}

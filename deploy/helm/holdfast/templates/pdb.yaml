@@ -1,7 +1,7 @@
 {{- if .Values.pdb.create -}}
 {{- $limits := dict -}}
 {{- range $key, $value := pick .Values.pdb "minAvailable" "maxUnavailable" -}}
-  {{- if ne (toString $value) "" -}}
+  {{- if or $value (eq (toString $value) "0") -}}
     {{- $_ := set $limits $key $value -}}
   {{- end -}}
 {{- end -}}

@@ -14,7 +14,7 @@ spec:
     - name: {{ $name }}
       port: {{ get $service.ports $name }}
       targetPort: {{ $name }}
-      {{- with get $service.nodePorts $name }}
+      {{- with get ($service.nodePorts | default dict) $name }}
       nodePort: {{ . }}
       {{- end }}
     {{- end }}
