@@ -52,14 +52,13 @@ spec:
             failureThreshold: 25
           lifecycle:
             preStop:
-              exec:
-                # If the master runs in this pod, switch over before it stops; otherwise this does nothing.
-                # The name must match HOLDFAST_MASTER.
-                command: [/holdfast, switchover, mymaster, --if-local]
+              # Keep accepting connections until Kubernetes has removed this pod from the Service.
+              sleep: {seconds: 10}
           resources:
             requests: {cpu: 100m, memory: 64Mi}
             # Four times hold.max_bytes (docs/operating.md#memory). holdfast reads this limit from its cgroup.
             limits: {memory: 1Gi}
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true

@@ -3,11 +3,12 @@
 #
 #   resources: [github.com/.../deploy/kubernetes]      or a copy of this directory
 #   images: [{name: holdfast, newName: registry.example.com/holdfast, newTag: v1}]
+#   components: [github.com/.../deploy/kubernetes/monitoring]      with the Prometheus operator
 #
-# monitor.yaml needs the Prometheus operator. Remove it if you do not run that.
+# It needs Kubernetes 1.30. See docs/kubernetes.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
-resources: [deployment.yaml, service.yaml, budget.yaml, network.yaml, monitor.yaml]
+resources: [deployment.yaml, service.yaml, budget.yaml, network.yaml]
 configMapGenerator:
   - name: holdfast
     envs: [holdfast.env]

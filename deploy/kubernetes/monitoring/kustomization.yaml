@@ -1,0 +1,4 @@
+# A ServiceMonitor for the base. It needs the Prometheus operator.
+apiVersion: kustomize.config.k8s.io/v1alpha1
+kind: Component
+resources: [monitor.yaml]
