@@ -1,5 +1,5 @@
-// Command manifests validates the Kubernetes manifests on standard input against the API types, and
-// the Compose files named as arguments against the Compose schema. It is a separate module, so that
+// Command manifests checks the Prometheus operator's objects on standard input against its API
+// types, because an API server without the operator cannot. It is a separate module, so that
 // holdfast does not inherit its dependencies.
 package main
 
@@ -9,51 +9,22 @@ import (
 	"io"
 	"os"
 
-	"github.com/compose-spec/compose-go/v2/schema"
 	monitoring "github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring/v1"
 	"go.yaml.in/yaml/v3"
-	apps "k8s.io/api/apps/v1"
-	core "k8s.io/api/core/v1"
-	networking "k8s.io/api/networking/v1"
-	policy "k8s.io/api/policy/v1"
 	strict "sigs.k8s.io/yaml"
 )
 
 // kinds maps each supported API version and kind to a constructor for its type.
 var kinds = map[string]func() any{
-	"apps/v1 Deployment":                      func() any { return new(apps.Deployment) },
-	"v1 ConfigMap":                            func() any { return new(core.ConfigMap) },
-	"v1 Service":                              func() any { return new(core.Service) },
-	"policy/v1 PodDisruptionBudget":           func() any { return new(policy.PodDisruptionBudget) },
-	"networking.k8s.io/v1 NetworkPolicy":      func() any { return new(networking.NetworkPolicy) },
+	"monitoring.coreos.com/v1 PrometheusRule": func() any { return new(monitoring.PrometheusRule) },
 	"monitoring.coreos.com/v1 ServiceMonitor": func() any { return new(monitoring.ServiceMonitor) },
 }
 
 func main() {
-	err := checkManifests(os.Stdin)
-	for _, name := range os.Args[1:] {
-		err = errors.Join(err, checkCompose(name))
-	}
-	if err != nil {
+	if err := checkManifests(os.Stdin); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-}
-
-func checkCompose(name string) error {
-	file, err := os.ReadFile(name)
-	if err != nil {
-		return err
-	}
-	var content map[string]any
-	if err := yaml.Unmarshal(file, &content); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	if err := schema.Validate(content); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	fmt.Println(name, "is valid")
-	return nil
 }
 
 // checkManifests validates a YAML stream of manifests. It rejects unknown fields and wrong types.
