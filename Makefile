@@ -120,7 +120,14 @@ deps:
 		[ "$${CI:-}" != true ]
 	fi
 
-container-deps:
+container-deps: deps
+	@internal/redistest/install.sh /etc/ssl/certs/ca-certificates.crt:ca-certificates
+	internal/redistest/unpack.sh qemu-user-static qemu-aarch64-static qemu-x86_64-static
+	if [ $(ENGINE) = podman ]; then
+		internal/redistest/install.sh podman:podman crun:crun catatonit:catatonit iptables:iptables \
+			/usr/lib/podman/netavark:netavark /usr/lib/podman/aardvark-dns:aardvark-dns
+		internal/redistest/conda.sh docker-compose:docker-compose=5.5.1
+	fi
 
 # Shows a planned failover and a crash in a temporary cluster. Needs only Redis. After make deps,
 # ARGS="-server valkey-9" selects a newer server, also for chaos and soak. Both binaries are compiled
