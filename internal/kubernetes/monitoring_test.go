@@ -50,9 +50,13 @@ tests:
       - {series: 'holdfast_trouble{id="master-unserved",namespace="apps",service="other-metrics"}', values: 1x20}
       - {series: 'holdfast_trouble{id="master-unserved",namespace="other",service="holdfast-metrics"}', values: 1x20}
       - {series: 'up{job="holdfast",namespace="other",service="holdfast-metrics"}', values: 0x20}
+      - {series: 'holdfast_build_info{job="holdfast",namespace="other",service="holdfast-metrics"}', values: 1x2}
+      - {series: 'up{job="holdfast-metrics",namespace="apps",service="holdfast-metrics"}', values: 0x20}
     promql_expr_test:
       - expr: count by (alertname, namespace, service) (ALERTS{alertstate="firing"})
         eval_time: 15m
-        exp_samples: [{labels: '{alertname="HoldfastMasterUnserved",namespace="apps",service="holdfast-metrics"}', value: 1}]
+        exp_samples:
+          - {labels: '{alertname="HoldfastMasterUnserved",namespace="apps",service="holdfast-metrics"}', value: 1}
+          - {labels: '{alertname="HoldfastDown",namespace="apps",service="holdfast-metrics"}', value: 1}
 `))
 }
