@@ -20,7 +20,6 @@ ENGINE  ?= $(shell docker info >/dev/null 2>&1 && echo docker || echo podman)
 
 FUZZTIME    ?= 30s
 NFPM        := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
-KUSTOMIZE   := sigs.k8s.io/kustomize/kustomize/v5@v5.6.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
 # haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
@@ -85,9 +84,10 @@ cross:
 staticcheck:
 	go run $(STATICCHECK) ./...
 
-# Checks the Compose file and the Kubernetes manifests against their schemas. The first build takes minutes.
-manifests:
-	go run $(KUSTOMIZE) build deploy/kubernetes | go -C internal/manifests run . $(CURDIR)/deploy/compose.yaml
+# Copies the alerts into the Helm chart, and tests the chart and the kustomize base.
+manifests: deps
+	cp deploy/alerts.yaml deploy/helm/holdfast/files/
+	CGO_ENABLED=0 go test -trimpath -count=1 ./internal/kubernetes
 
 # Generates docs/reference.md from the code.
 reference:
@@ -111,6 +111,11 @@ deps:
 	fi
 	if ! internal/redistest/unpack.sh prometheus promtool prometheus; then
 		echo "no Prometheus: alerts and dashboard are not tested"
+		[ "$${CI:-}" != true ]
+	fi
+	if ! internal/redistest/conda.sh helm:kubernetes-helm=4.2.0 kubectl:kubernetes-client=1.34.3 \
+		kube-apiserver:kubernetes-server=1.34.3 etcd:etcd=3.4.16; then
+		echo "no Helm or Kubernetes API server: the chart and the kustomize base are not tested"
 		[ "$${CI:-}" != true ]
 	fi
 

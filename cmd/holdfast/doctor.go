@@ -21,6 +21,9 @@ command that fixes them or shows their cause.
 If a holdfast responds at health.address, doctor also connects to each of its listeners,
 announce addresses and Sentinel endpoints as an application would, and sends only reads.
 
+With --announced, doctor only reads a key through each announce address, from any machine.
+It then exits with 0 if all reply, and with 1 otherwise.
+
 Exit codes:
   0  no action needed
   1  clients would not be served
@@ -32,10 +35,14 @@ const examplesDoctor = `holdfast doctor -c /etc/holdfast/holdfast.yaml`
 // doctorCommand implements "holdfast doctor".
 func doctorCommand(flags *flag.FlagSet) action {
 	asJSON := flags.Bool("json", false, "print the problems as JSON")
+	announced := flags.Bool("announced", false, "only try the listeners' announce addresses")
 	return configAction(flags, func(ctx context.Context, in configInput, out streams) int {
 		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
+		}
+		if *announced {
+			return tryAnnounced(ctx, cfg, *asJSON, out)
 		}
 		var report doctor.Report
 		if st, running := findRunningHoldfast(ctx, cfg); running {
@@ -64,6 +71,22 @@ func doctorCommand(flags *flag.FlagSet) action {
 		}
 		return code
 	})
+}
+
+// tryAnnounced implements "holdfast doctor --announced".
+func tryAnnounced(ctx context.Context, cfg *config.Config, asJSON bool, out streams) int {
+	if asJSON {
+		fmt.Fprintln(out.err, "holdfast: --announced cannot be combined with --json")
+		return exitUsage
+	}
+	attempts, ok := doctor.TryAnnounced(ctx, cfg)
+	for _, a := range attempts {
+		fmt.Fprintf(out.out, "%-8s  %s\n", a.Outcome, a.Text)
+	}
+	if !ok {
+		return exitFailure
+	}
+	return exitOK
 }
 
 // runningHoldfastPID returns the PID of the holdfast at the configured health address, or 0 if
