@@ -39,16 +39,8 @@ $(PROGRAM): go.mod go.sum $(shell find . -name '*.go' -not -name '*_test.go' -o 
 install: $(PROGRAM)
 	@prefix="$(PREFIX)"
 	prefix=$${prefix/#\~/$$HOME}
-	root="$(DESTDIR)$$prefix"
-	put() { install -D -m 0644 /dev/stdin "$$root/$$1"; }
-	install -D -m 0755 $(PROGRAM) "$$root/bin/holdfast"
-	$(PROGRAM) man | put share/man/man1/holdfast.1
-	$(PROGRAM) completion bash | put share/bash-completion/completions/holdfast
-	$(PROGRAM) completion zsh | put share/zsh/site-functions/_holdfast
-	$(PROGRAM) completion fish | put share/fish/vendor_completions.d/holdfast.fish
-	sed -e 1,2d -e "s,/usr/local/bin,$$prefix/bin," deploy/holdfast.service | put lib/systemd/system/holdfast.service
-	for file in LICENSE config.example.yaml deploy/holdfast.service.d/vip.conf; do put "share/doc/holdfast/$${file##*/}" <$$file; done
-	echo "installed $$root/bin/holdfast"
+	deploy/package/install.sh $(PROGRAM) "$$prefix" "$(DESTDIR)$$prefix"
+	echo "installed $(DESTDIR)$$prefix/bin/holdfast"
 
 # ARGS="-v -run Reload ./cmd/holdfast" selects tests and prints their times. See CONTRIBUTING.md.
 SUITE = CGO_ENABLED=0 go run -trimpath ./internal/suite/cmd
@@ -189,12 +181,10 @@ release: export MAINTAINER ?= $(shell git log -1 --format='%cn <%ce>')
 release: build
 	@rm -rf dist && mkdir dist
 	for ARCH in amd64 arm64; do
-		export ARCH ROOT=dist/root
 		GOARCH=$$ARCH $(MAKE) --no-print-directory build PROGRAM=dist/holdfast
-		deploy/package/root.sh dist/holdfast $$ROOT
-		go run $(NFPM) package --config deploy/package/nfpm.yaml --packager deb --target dist/
-		tar --sort=name --owner=0 --group=0 --numeric-owner --mtime=@$$SOURCE_DATE_EPOCH -C $$ROOT/usr -cf - . | gzip -9n >dist/holdfast_linux_$$ARCH.tar.gz
-		rm -r $$ROOT dist/holdfast
+		NATIVE=$(PROGRAM) deploy/package/archive.sh dist/holdfast $$ARCH dist
+		NATIVE=$(PROGRAM) NFPM="go run $(NFPM)" deploy/package/deb.sh dist/holdfast $$ARCH dist
+		rm dist/holdfast
 	done
 	cd dist && sha256sum * >SHA256SUMS && cat SHA256SUMS
 

@@ -1,4 +1,4 @@
-# The Debian package. "make release" stages its files in ${ROOT} and builds it.
+# The Debian package. deb.sh stages its files in ${ROOT} and builds it.
 name: holdfast
 arch: ${ARCH}
 platform: linux
@@ -17,7 +17,9 @@ depends: [passwd]
 recommends: [redis-tools]
 contents:
   - {src: "${ROOT}/usr", dst: /usr, type: tree, expand: true}
-  - src: config.example.yaml
+  # Any change to this file makes dpkg ask every operator who has edited it.
+  - src: ${ROOT}/usr/share/doc/holdfast/deploy/holdfast.yaml
+    expand: true
     dst: /etc/holdfast/holdfast.yaml
     type: config|noreplace
     file_info: {mode: 0640}
