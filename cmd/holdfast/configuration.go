@@ -112,7 +112,8 @@ func (in configInput) source() string {
 
 const aboutCheck = `Reads a configuration as "holdfast run" does, and reports all its errors. It also warns
 about anything that this machine lacks for it, such as capabilities or a high enough
-open file limit. Warnings do not change the exit code.`
+open file limit. Run as root on a file in /etc/holdfast, it also warns about files that
+the user holdfast cannot read. Warnings do not change the exit code.`
 
 const examplesCheck = `holdfast check /etc/holdfast/holdfast.yaml
 # Show the configuration with all defaults:
@@ -121,7 +122,7 @@ holdfast check /etc/holdfast/holdfast.yaml --print`
 // checkCommand implements "holdfast check".
 func checkCommand(flags *flag.FlagSet) action {
 	printConfig := flags.Bool("print", false, "print the effective configuration, with defaults filled in and passwords masked")
-	return configAction(flags, func(_ context.Context, in configInput, out streams) int {
+	return configAction(flags, func(ctx context.Context, in configInput, out streams) int {
 		cfg, err := in.load(out)
 		if err != nil {
 			return exitUsage
@@ -135,6 +136,9 @@ func checkCommand(flags *flag.FlagSet) action {
 			fmt.Fprintf(out.err, "holdfast: warning: %s\n", warning)
 		}
 		if warning := doctor.CheckFileLimit(cfg.Limits); warning != "" {
+			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
+		}
+		for _, warning := range serviceUserWarnings(ctx, in.file, cfg) {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
 		if err := vip.Check(cfg.VIP); err != nil {
