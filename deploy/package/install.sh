@@ -14,11 +14,11 @@ install -D -m 0755 "$program" "$folder/bin/holdfast"
 relocate deploy/holdfast.service | put lib/systemd/system/holdfast.service
 
 # The doc folder has the layout of the repository, so that links and paths in these files resolve.
-find LICENSE README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md config.example.yaml docs deploy \
+find -L LICENSE README.md CHANGELOG.md CONTRIBUTING.md SECURITY.md config.example.yaml docs deploy \
 	-path deploy/package -prune -o -type f -print | while read -r file; do
 	case $file in
 	deploy/holdfast.* | deploy/*.service.d/*) relocate "$file" ;;
-	*.md) sed -E 's/\[([^]]*)\]\([^):]*\.go\)/\1/g' "$file" ;; # the source code is not installed
+	*.md) sed -E 's/\[([^]]*)\]\([^):]*(\.go|Dockerfile|Makefile|internal\/[^)]*)\)/\1/g' "$file" ;; # the source code is not installed
 	*) cat "$file" ;;
 	esac | put "share/doc/holdfast/$file"
 done
