@@ -32,10 +32,11 @@ func TestMakeInstallProducesWorkingInstallation(t *testing.T) {
 	}
 	root := filepath.Join(staging, "opt/hf")
 	for file, want := range map[string]string{
-		"lib/systemd/system/holdfast.service":        "\nExecStart=/opt/hf/bin/holdfast run ",
-		"share/man/man1/holdfast.1":                  ".TH ",
-		"share/bash-completion/completions/holdfast": "complete ",
-		"share/doc/holdfast/config.example.yaml":     "\nlisteners:",
+		"lib/systemd/system/holdfast.service":                            "\nExecStart=/opt/hf/bin/holdfast run ",
+		"share/doc/holdfast/deploy/redis-server.service.d/holdfast.conf": "\nExecStop=+/opt/hf/bin/holdfast ",
+		"share/man/man1/holdfast.1":                                      ".TH ",
+		"share/bash-completion/completions/holdfast":                     "complete ",
+		"share/doc/holdfast/config.example.yaml":                         "\nlisteners:",
 	} {
 		if text, err := os.ReadFile(filepath.Join(root, file)); !strings.Contains(string(text), want) {
 			t.Errorf("%s does not contain %q (%v)", file, want, err)
