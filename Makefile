@@ -96,7 +96,7 @@ deps:
 		zsh:zsh fish:fish mandoc:mandoc chromium:chromium node:nodejs npm:npm cc:gcc \
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
 		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
-		sidekiq:ruby-sidekiq strace:strace
+		sidekiq:ruby-sidekiq strace:strace systemd-analyze:systemd
 	if ! internal/redistest/fetch.sh; then
 		echo "some newer servers could not be downloaded; tests will use only the available ones"
 		[ "$${CI:-}" != true ]
@@ -110,6 +110,8 @@ deps:
 		echo "no Helm or Kubernetes API server: the chart and the kustomize base are not tested"
 		[ "$${CI:-}" != true ]
 	fi
+
+	GOBIN="$${XDG_CACHE_HOME:-$$HOME/.cache}/holdfast/tools" CGO_ENABLED=0 go install -trimpath $(NFPM)
 
 	cd internal/clients/node
 	if [ package-lock.json -nt node_modules ] && ! npm ci --silent --no-audit --no-fund; then

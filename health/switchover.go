@@ -43,6 +43,7 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 	}
 	s.runAction(w, r, opts.Timeout+cleanupTimeout, func(report func(string)) error {
 		opts.Say = report
+		deadline := time.Now().Add(opts.Timeout)
 		if master, remote := s.masterIsRemote(opts.Master); remote && ifLocal {
 			report("nothing to do: the master " + master + " does not run on this machine")
 			return nil
@@ -52,6 +53,9 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 		}
 		if err := s.sources.Switchover(r.Context(), opts); err != nil {
 			return fmt.Errorf("switchover failed: %w", err)
+		}
+		if ifLocal && !opts.DryRun {
+			report(s.awaitSentinels(r.Context(), opts.Master, deadline))
 		}
 		if !opts.DryRun {
 			report(s.awaitClientSummary(r.Context(), opts.Master))

@@ -88,6 +88,9 @@ Settings that replace the configuration file, or add to it.
 .TP
 .I /etc/holdfast/holdfast.yaml
 The configuration file of the systemd service, and the default for all commands.
+.TP
+.I share/doc/holdfast
+The documentation and examples, under /usr or /usr/local.
 .SH SEE ALSO
 .BR redis\-server (1),
 .BR redis\-sentinel (1)
