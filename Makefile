@@ -1,6 +1,6 @@
-# For users:       make demo, make test, make build, make install, make release
-# For developers:  make check (what CI runs), make test-full, make fuzz, make bench, make chaos,
-#                  make soak, make compare, make reference
+# For users:       make demo, make test, make build, make install, make release, make image
+# For developers:  make check (what CI runs), make test-full, make test-containers, make fuzz,
+#                  make bench, make chaos, make soak, make compare, make reference
 #
 # Tests and tools run real Redis processes on loopback. On Debian and Ubuntu each target installs
 # what it needs: demo and test only Redis, the others what make deps lists.
@@ -22,10 +22,12 @@ FUZZTIME    ?= 30s
 NFPM        := github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.47.0
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
-# haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
-export PATH := $(PATH):/usr/sbin:/sbin:$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
+TOOLS := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
 
-.PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
+# haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
+export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin
+
+.PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck shellcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
 
 COMPILE = CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
@@ -58,14 +60,14 @@ test-containers: container-deps
 check:
 	for target in lint test test-full test-containers; do $(MAKE) --no-print-directory $$target; done
 
-lint: format vet cross staticcheck
+lint: format vet cross staticcheck shellcheck
 
 format:
 	@unformatted=$$(gofmt -l .)
 	[ -z "$$unformatted" ] || { echo "not formatted (gofmt -w):"; echo "$$unformatted"; exit 1; }
 
 vet:
-	go vet ./...
+	go vet -tags containers ./...
 	go -C internal/clients/go vet .
 
 # The data path needs Linux, but the tree must also build on developers' machines.
@@ -74,7 +76,12 @@ cross:
 	GOOS=darwin GOARCH=arm64 go vet ./...
 
 staticcheck:
-	go run $(STATICCHECK) ./...
+	go run $(STATICCHECK) -tags containers ./...
+
+# The excluded scripts are older than this check.
+shellcheck:
+	@internal/redistest/install.sh shellcheck:shellcheck
+	shellcheck $(filter-out $(addprefix internal/redistest/,fetch.sh install.sh unpack.sh),$(shell git ls-files '*.sh'))
 
 # Copies the alerts into the Helm chart, and tests the chart and the kustomize base.
 manifests: deps
@@ -111,7 +118,7 @@ deps:
 		[ "$${CI:-}" != true ]
 	fi
 
-	GOBIN="$${XDG_CACHE_HOME:-$$HOME/.cache}/holdfast/tools" CGO_ENABLED=0 go install -trimpath $(NFPM)
+	GOBIN="$(TOOLS)" CGO_ENABLED=0 go install -trimpath $(NFPM)
 
 	cd internal/clients/node
 	if [ package-lock.json -nt node_modules ] && ! npm ci --silent --no-audit --no-fund; then

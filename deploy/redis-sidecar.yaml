@@ -40,7 +40,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [/holdfast, switchover, --if-local, --fence-writers]
+                command: [/holdfast, switchover, --if-local]
           resources:
             requests: {cpu: 10m, memory: 32Mi}
           securityContext:

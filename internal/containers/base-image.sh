@@ -35,7 +35,7 @@ golang)
 	;;
 redis)
 	add redis-cli
-	install -d -o 999 -g 999 "$root/data"
+	mkdir -m 777 "$root/data"
 	# Redis 8 from fetch.sh, with its own libraries.
 	cp -R "${XDG_CACHE_HOME:-$HOME/.cache}/holdfast/servers/lib/redis-8" "$root/redis"
 	loader=$(basename "$root"/redis/ld-linux*)
@@ -47,4 +47,4 @@ redis)
 	exit 2
 	;;
 esac
-tar -C "$root" -c .
+tar -C "$root" --owner=0 --group=0 -c .

@@ -5,7 +5,9 @@ package containers
 import (
 	"errors"
 	"io"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"sync"
@@ -82,10 +84,13 @@ func play(t *testing.T, manifests string, aliases ...string) pod {
 				t.Logf("log of %s at %s:\n%s", name, p.ip, c.log())
 			}
 		}
+		// podman cannot delete the pod's cgroups, which here are plain directories with files.
+		cgroups, _ := filepath.Glob("/sys/fs/cgroup/*/libpod_parent/" + id + "/*")
+		for _, dir := range cgroups {
+			_ = os.RemoveAll(dir) // "pod rm" reports what is left
+		}
 		runEngine(t, "pod", "rm", "--force", "--time", "0", id)
-		// The next pod may use the same names for other contents.
-		_, _ = tryEngine("secret", "rm", "--all")
-		runEngine(t, "volume", "prune", "--force")
+		runEngine(t, "volume", "prune", "--force") // the next ConfigMap may have the same name
 	})
 	for name := range strings.FieldsSeq(runEngine(t, "ps", "--all", "--filter", "pod="+id, "--format", "{{.Names}}")) {
 		if short := name[strings.LastIndex(name, "-")+1:]; short == "infra" {

@@ -12,9 +12,24 @@ import (
 
 const password = "secret"
 
-// redisSecret has the keys that the chart and the kustomize base use by default.
-var redisSecret = fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: redis}\ndata: {password: %s, redis-password: %[1]s}\n---\n",
-	base64.StdEncoding.EncodeToString([]byte(password)))
+var encodedPassword = base64.StdEncoding.EncodeToString([]byte(password))
+
+// createSecret creates the Secret that the kustomize base and the sidecar read into variables.
+// podman 4.3 finds it for that only if it is stored as JSON.
+func createSecret(t *testing.T) {
+	t.Helper()
+	cmd := exec.Command("podman", "secret", "create", "redis", "-")
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"password": %q}`, encodedPassword))
+	mustOutput(t, cmd)
+	t.Cleanup(func() { runEngine(t, "secret", "rm", "--all") })
+}
+
+// chartWithSecret renders the chart and the Secret that it mounts.
+func chartWithSecret(t *testing.T) string {
+	t.Helper()
+	return "apiVersion: v1\nkind: Secret\nmetadata: {name: login}\ndata: {redis-password: " + encodedPassword + "}\n" +
+		renderChart(t, "--skip-tests", "--set", "auth.existingSecret=login")
+}
 
 // renderChart renders the chart with its two required values, and further options of helm template.
 func renderChart(t *testing.T, options ...string) string {
@@ -30,12 +45,15 @@ func TestPodServesThroughFailovers(t *testing.T) {
 		password  string
 	}{
 		"chart with two values": {renderChart(t, "--skip-tests"), ""},
-		"chart with a Secret":   {redisSecret + renderChart(t, "--skip-tests", "--set", "auth.existingSecret=redis"), password},
-		"kustomize base":        {redisSecret + mustOutput(t, exec.Command("kubectl", "kustomize", "deploy/kubernetes")), password},
+		"chart with a Secret":   {chartWithSecret(t), password},
+		"kustomize base":        {mustOutput(t, exec.Command("kubectl", "kustomize", "deploy/kubernetes")), password},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cluster := startCluster(t, tc.password)
+			createSecret(t)
 			p := play(t, tc.manifests)
+			// This needs holdfast's own login, and all Sentinels.
+			p.containers["holdfast"].awaitOutput(t, "", "/holdfast", "switchover", "--dry-run")
 			w := startWriter(t, p.ip+":6379", tc.password)
 			role := []string{"redis-cli", "-a", tc.password, "INFO", "replication"}
 

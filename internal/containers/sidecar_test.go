@@ -30,12 +30,13 @@ func redisPod(t *testing.T, name, masterIP string) pod {
 	// podman has no StatefulSet, but a Deployment has the same pod template.
 	patch := exec.Command("kubectl", "patch", "--local", "-o", "yaml", "-f", "-", "--patch-file", "deploy/redis-sidecar.yaml")
 	patch.Stdin = strings.NewReader(fmt.Sprintf("apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: %s}\nspec: {template: {spec: {containers: %s}}}", name, containers))
-	return play(t, redisSecret+mustOutput(t, patch), "redis-sentinel")
+	return play(t, mustOutput(t, patch), "redis-sentinel")
 }
 
 func TestSidecarSwitchesOverBeforeRedisStops(t *testing.T) {
 	requirePodman(t)
 	createNetwork(t, redisNetwork)
+	createSecret(t)
 	master := redisPod(t, "redis0", "")
 	pods := []pod{master, redisPod(t, "redis1", master.ip), redisPod(t, "redis2", master.ip)}
 	for _, p := range pods {
@@ -43,7 +44,7 @@ func TestSidecarSwitchesOverBeforeRedisStops(t *testing.T) {
 		awaitSentinel(t, p.containers["sentinel"])
 	}
 	master.containers["holdfast"].awaitOutput(t, "", "/holdfast", "switchover", "--dry-run")
-	proxy := play(t, redisSecret+renderChart(t, "--skip-tests", "--set", "auth.existingSecret=redis"))
+	proxy := play(t, chartWithSecret(t))
 	w := startWriter(t, proxy.ip+":6379", password)
 
 	currentMaster := func(p pod) string {

@@ -5,6 +5,7 @@ package containers
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,8 +44,13 @@ func startWriter(t *testing.T, addr, password string) *writer {
 }
 
 func (w *writer) dial() (*respclient.Conn, error) {
-	conn, err := respclient.Dial(w.addr, time.Minute)
-	if err == nil && w.password != "" {
+	// The address of a stopped container does not refuse connections.
+	nc, err := net.DialTimeout("tcp", w.addr, 2*time.Second)
+	if err != nil {
+		return nil, err
+	}
+	conn := respclient.New(nc, time.Minute)
+	if w.password != "" {
 		if _, err = conn.Do("AUTH", w.password); err != nil {
 			conn.Close()
 		}
