@@ -66,10 +66,10 @@ func play(t *testing.T, manifests string, aliases ...string) pod {
 			p.workload = w
 		}
 	}
-	// podman 4.3 publishes every containerPort, so a second replica could not start. It also
-	// crashes on a Secret volume that leaves out the default of "optional".
+	// podman 4.3 publishes every containerPort, so a second replica could not start. It also does not
+	// decode the files of a Secret, so they come from a ConfigMap of the same name.
 	manifests = regexp.MustCompile(`(?m)^  replicas: \d+`).ReplaceAllString(manifests, "  replicas: 1")
-	manifests = regexp.MustCompile(`(?m)^( *)secretName: .*`).ReplaceAllString(manifests, "$0\n${1}optional: false")
+	manifests = regexp.MustCompile(`secret:(\s+)secretName:`).ReplaceAllString(manifests, "configMap:${1}name:")
 
 	network := redisNetwork
 	if len(aliases) > 0 {

@@ -12,22 +12,20 @@ import (
 
 const password = "secret"
 
-var encodedPassword = base64.StdEncoding.EncodeToString([]byte(password))
-
 // createSecret creates the Secret that the kustomize base and the sidecar read into variables.
 // podman 4.3 finds it for that only if it is stored as JSON.
 func createSecret(t *testing.T) {
 	t.Helper()
 	cmd := exec.Command("podman", "secret", "create", "redis", "-")
-	cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"password": %q}`, encodedPassword))
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(`{"password": %q}`, base64.StdEncoding.EncodeToString([]byte(password))))
 	mustOutput(t, cmd)
-	t.Cleanup(func() { runEngine(t, "secret", "rm", "--all") })
+	t.Cleanup(func() { runEngine(t, "secret", "rm", "redis") })
 }
 
-// chartWithSecret renders the chart and the Secret that it mounts.
+// chartWithSecret renders the chart, and the ConfigMap that play mounts in place of its Secret.
 func chartWithSecret(t *testing.T) string {
 	t.Helper()
-	return "apiVersion: v1\nkind: Secret\nmetadata: {name: login}\ndata: {redis-password: " + encodedPassword + "}\n" +
+	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: login}\ndata: {redis-password: " + password + "}\n" +
 		renderChart(t, "--skip-tests", "--set", "auth.existingSecret=login")
 }
 
