@@ -12,7 +12,8 @@ name: holdfast
 
 # Addresses are fixed, because the name of a stopped container does not resolve. A Sentinel that
 # waits for DNS enters TILT mode and starts no failover. If this network is in use, set
-# TRIAL_NET to the first three numbers of another.
+# TRIAL_NET to the first three numbers of another. With a new MAC address, as podman would give
+# it, a restarted container is unreachable until the others' ARP entries expire.
 networks:
   default:
     ipam:
@@ -64,27 +65,33 @@ services:
         repl-diskless-sync-delay 0
     volumes: ["redis-1:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.101"}}
+    mac_address: "02:42:00:00:01:01"
   redis-2:
     <<: *replica
     volumes: ["redis-2:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.102"}}
+    mac_address: "02:42:00:00:01:02"
   redis-3:
     <<: *replica
     volumes: ["redis-3:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.103"}}
+    mac_address: "02:42:00:00:01:03"
 
   sentinel-1:
     <<: *sentinel
     volumes: ["sentinel-1:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.111"}}
+    mac_address: "02:42:00:00:01:11"
   sentinel-2:
     <<: *sentinel
     volumes: ["sentinel-2:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.112"}}
+    mac_address: "02:42:00:00:01:12"
   sentinel-3:
     <<: *sentinel
     volumes: ["sentinel-3:/data"]
     networks: {default: {ipv4_address: "${TRIAL_NET:-172.29.79}.113"}}
+    mac_address: "02:42:00:00:01:13"
 
   holdfast:
     image: holdfast

@@ -78,7 +78,10 @@ func TestComposeSurvivesKillsAndRestarts(t *testing.T) {
 	promoted := composeMaster(t, "redis-2", "redis-3")
 
 	step("restart the promoted node", 1, []string{"restart", promoted})
-	promoted = composeMaster(t, "redis-2", "redis-3")
+	if config, err := service(t, promoted).exec("cat", "/data/redis.conf"); err != nil || strings.Contains(config, ".101 6379") {
+		t.Errorf("%s restarts as a replica of redis-1: %v\n%s", promoted, err, config)
+	}
+	promoted = composeMaster(t, "redis-2", "redis-3") // a slow restart causes another failover
 
 	step("start the old master", 1, []string{"start", "redis-1"})
 	if master := composeMaster(t, all...); master != promoted {
