@@ -118,7 +118,7 @@ deps:
 		[ "$${CI:-}" != true ]
 	fi
 
-	GOBIN="$(TOOLS)" CGO_ENABLED=0 go install -trimpath $(NFPM)
+	[ -x "$(TOOLS)/nfpm" ] || GOBIN="$(TOOLS)" CGO_ENABLED=0 go install -trimpath $(NFPM)
 
 	cd internal/clients/node
 	if [ package-lock.json -nt node_modules ] && ! npm ci --silent --no-audit --no-fund; then
