@@ -1,10 +1,13 @@
 # A patch for the StatefulSet of your Redis: if a stopping pod has the master, holdfast switches over
-# before Redis and Sentinel get TERM. Set the image, the master's name and the containers' names, then:
+# before Redis and Sentinel get TERM. Set the image, the master's name, the Secret and its keys, and
+# the containers' names, then:
 #
 #   kubectl patch statefulset NAME --patch-file redis-sidecar.yaml
 #
 # Kubernetes runs the preStop hooks of all containers at once, and each hook delays only its own
-# container. So Redis and Sentinel wait until holdfast has run its hook and closed its port.
+# container. So Redis and Sentinel wait until holdfast has run its hook and closed its port. They wait
+# at most 40 s, because after a failed liveness probe only their own container is stopped.
+# A hook has one handler, so null removes any other.
 spec:
   template:
     spec:
@@ -15,12 +18,16 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [sh, -c, "while redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+                command: [sh, -c, "i=0; while [ $((i += 1)) -le 40 ] && redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+              httpGet: null
+              sleep: null
         - name: sentinel
           lifecycle:
             preStop:
               exec:
-                command: [sh, -c, "while redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+                command: [sh, -c, "i=0; while [ $((i += 1)) -le 40 ] && redis-cli -p 6390 PING >/dev/null 2>&1; do sleep 1; done"]
+              httpGet: null
+              sleep: null
         # Serves no applications. It must not be an init container, which would be stopped last.
         - name: holdfast
           image: holdfast

@@ -86,6 +86,15 @@ func TestAPIServer(t *testing.T) {
 	t.Run("accepts the base", func(t *testing.T) {
 		mustRun(t, host, "", "kubectl", "apply", "--dry-run=server", "--validate=strict", "--warnings-as-errors", "-k", base)
 	})
+	t.Run("accepts the sidecar", func(t *testing.T) {
+		for _, lifecycle := range []string{"null", "{preStop: {sleep: {seconds: 10}}}", "{preStop: {httpGet: {port: 80}}}"} {
+			mustRun(t, host, fmt.Sprintf(redisStatefulSet, lifecycle), "kubectl", "create", "-f", "-")
+			names := mustRun(t, host, "", "kubectl", "patch", "statefulset/redis", "--patch-file", sidecar, "--warnings-as-errors",
+				"--output=jsonpath={.spec.template.spec.containers[?(@.lifecycle.preStop.exec)].name}")
+			equal(t, "containers with a hook", names, "redis sentinel holdfast")
+			mustRun(t, host, "", "kubectl", "delete", "statefulset/redis")
+		}
+	})
 	t.Run("refuses what it should", func(t *testing.T) {
 		for want, all := range map[string]objects{
 			"violate PodSecurity": render(t, twoValues, "--skip-tests", "--set=containerSecurityContext.enabled=false"),
