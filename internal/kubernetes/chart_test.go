@@ -99,6 +99,13 @@ func TestEmptyValuesAreAccepted(t *testing.T) {
 	equal(t, "listeners", len(all.config(t).Listeners), 2)
 }
 
+func TestOnlyFalseTurnsProtectionOff(t *testing.T) {
+	all := render(t, twoValues, "--set=tls.enabled=true,tls.sentinel=null,podSecurityContext.enabled=null,containerSecurityContext.enabled=null")
+	equal(t, "TLS to the Sentinels", all.config(t).Sentinel.TLS.Enabled, true)
+	equal(t, "runAsNonRoot", at(all.pod(t), "securityContext runAsNonRoot"), true)
+	equal(t, "readOnlyRootFilesystem", at(all.pod(t), "containers 0 securityContext readOnlyRootFilesystem"), true)
+}
+
 func TestBadValuesAreNamed(t *testing.T) {
 	for values, want := range map[string]string{
 		"sentinel.addresses=":                       "set sentinel.addresses and sentinel.masterSet",
@@ -121,6 +128,11 @@ func TestBadValuesAreNamed(t *testing.T) {
 		"pdb.minAvailable=1,pdb.maxUnavailable=0":   "not both",
 		"metrics.prometheusRule.enabled=true":       "needs metrics.serviceMonitor.enabled",
 		"sentinelEndpoint.auth.existingSecret=name": "needs sentinelEndpoint.enabled",
+		"tls.serverName=a":                          "tls.serverName needs tls.enabled",
+		"tls.certFilename=a,tls.certKeyFilename=b":  "tls.certFilename needs tls.existingSecret",
+		"tls.enabled=true,tls.certCAFilename=a":     "tls.certCAFilename needs tls.existingSecret",
+		"clients.tls.certCAFilename=a":              "clients.tls.certCAFilename needs clients.tls.enabled",
+		"replicaPort.listener.max_lag=5s":           "needs replicaPort.enabled",
 	} {
 		_, err := run(t, nil, "", "helm", "template", chart, twoValues, "--set="+values)
 		if _, message, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(message, want) {

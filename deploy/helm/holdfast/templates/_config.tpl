@@ -88,8 +88,20 @@ client_ca_file: /secrets/client-tls/{{ . }}
 {{- if ne (empty $v.tls.certFilename) (empty $v.tls.certKeyFilename) -}}
   {{- fail "set both tls.certFilename and tls.certKeyFilename, or neither" -}}
 {{- end -}}
-{{- if and $v.tls.enabled $v.tls.certFilename (not $v.tls.existingSecret) -}}
+{{- if and $v.tls.certFilename (not $v.tls.existingSecret) -}}
   {{- fail "tls.certFilename needs tls.existingSecret" -}}
+{{- end -}}
+{{- if and $v.tls.certCAFilename (ne $v.tls.certCAFilename "ca.crt") (not $v.tls.existingSecret) -}}
+  {{- fail "tls.certCAFilename needs tls.existingSecret" -}}
+{{- end -}}
+{{- if and $v.tls.serverName (not $v.tls.enabled) -}}
+  {{- fail "tls.serverName needs tls.enabled=true" -}}
+{{- end -}}
+{{- if and $v.clients.tls.certCAFilename (not $v.clients.tls.enabled) -}}
+  {{- fail "clients.tls.certCAFilename needs clients.tls.enabled=true" -}}
+{{- end -}}
+{{- if and $v.replicaPort.listener (not $v.replicaPort.enabled) -}}
+  {{- fail "replicaPort.listener needs replicaPort.enabled=true" -}}
 {{- end -}}
 {{- if and $v.tls.enabled (eq $v.tls.verify "ca") (not (and $v.tls.existingSecret $v.tls.certCAFilename)) -}}
   {{- fail "tls.verify=ca needs tls.existingSecret and tls.certCAFilename" -}}
@@ -106,7 +118,7 @@ client_ca_file: /secrets/client-tls/{{ . }}
 {{- $_ := set $sentinel "addresses" (regexSplit "[,\\s]+" (tpl (join "," $addresses) .) -1 | compact) -}}
 {{- if $v.tls.enabled -}}
   {{- $_ := set $redis "tls" (include "holdfast.redisTLS" $v.tls | fromYaml) -}}
-  {{- if $v.tls.sentinel -}}
+  {{- if dig "sentinel" true $v.tls -}}
     {{- $_ := set $sentinel "tls" (include "holdfast.redisTLS" $v.tls | fromYaml) -}}
   {{- end -}}
 {{- end -}}

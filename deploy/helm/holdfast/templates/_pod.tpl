@@ -9,7 +9,7 @@ imagePullSecrets:
   - {{ kindIs "string" . | ternary (dict "name" .) . | toJson }}
   {{- end }}
 {{- end }}
-{{- if ($v.podSecurityContext).enabled }}
+{{- if and $v.podSecurityContext (dig "enabled" true $v.podSecurityContext) }}
 securityContext: {{- omit $v.podSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
 {{- range $key, $value := pick $v "serviceAccountName" "priorityClassName" "tolerations" }}
@@ -54,7 +54,7 @@ env: {{- toYaml . | nindent 2 }}
 {{- with $v.resources }}
 resources: {{- toYaml . | nindent 2 }}
 {{- end }}
-{{- if ($v.containerSecurityContext).enabled }}
+{{- if and $v.containerSecurityContext (dig "enabled" true $v.containerSecurityContext) }}
 securityContext: {{- omit $v.containerSecurityContext "enabled" | toYaml | nindent 2 }}
 {{- end }}
 terminationMessagePolicy: FallbackToLogsOnError
