@@ -148,6 +148,10 @@ func TestChartWorksAsSubchart(t *testing.T) {
 	writeFile(t, parent+"/values.yaml", `{global: {any: 1}, redisProxy: {enabled: true, sentinel: {addresses: ["{{ .Release.Name }}-redis"], masterSet: m}}}`)
 	cfg := decode(t, mustRun(t, nil, "", "helm", "template", "shop", parent)).config(t)
 	equal(t, "addresses", []any{cfg.Sentinel.Addresses, cfg.Listeners[0].Announce}, "[[shop-redis:26379] shop-redisproxy.default.svc.cluster.local:6379]")
+
+	writeFile(t, parent+"/Chart.yaml", `{apiVersion: v2, name: shop, version: 1.0.0, dependencies: [{name: holdfast, version: "*", alias: redis_proxy}]}`)
+	all := decode(t, mustRun(t, nil, "", "helm", "template", "shop", parent, "--set=redis_proxy.sentinel.addresses=a,redis_proxy.sentinel.masterSet=m"))
+	equal(t, "name with an underscore in the alias", at(all.find(t, "Deployment"), "metadata name"), "shop-redis-proxy")
 }
 
 // The schema lists holdfast's keys, so that helm refuses a misspelled one before a pod does.

@@ -1,5 +1,5 @@
 {{- define "holdfast.name" -}}
-{{- .Values.nameOverride | default .Chart.Name | lower | trunc 63 | trimSuffix "-" -}}
+{{- .Values.nameOverride | default .Chart.Name | lower | replace "_" "-" | trunc 63 | trimSuffix "-" -}}
 {{- end -}}
 
 {{- /* A release's name may contain dots, but a Service's may not. */ -}}
