@@ -22,18 +22,30 @@ func createSecret(t *testing.T) {
 	t.Cleanup(func() { runEngine(t, "secret", "rm", "redis") })
 }
 
-// chartWithSecret renders the chart, and the ConfigMap that play mounts in place of its Secret.
+// mountedSecret returns the ConfigMap that play mounts in place of a Secret.
+func mountedSecret(name string, data map[string]string) string {
+	text := "---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: " + name + "}\ndata:\n"
+	for key, value := range data {
+		text += fmt.Sprintf("  %s: %q\n", key, value)
+	}
+	return text
+}
+
+// chartWithSecret renders the chart and the Secret that it mounts.
 func chartWithSecret(t *testing.T) string {
 	t.Helper()
-	return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: login}\ndata: {redis-password: " + password + "}\n" +
+	return mountedSecret("login", map[string]string{"redis-password": password}) +
 		renderChart(t, "--skip-tests", "--set", "auth.existingSecret=login")
 }
 
 // renderChart renders the chart with its two required values, and further options of helm template.
 func renderChart(t *testing.T, options ...string) string {
 	t.Helper()
-	return mustOutput(t, exec.Command("helm", append([]string{"template", "holdfast", "deploy/helm/holdfast",
-		"--set", "sentinel.addresses=redis-sentinel", "--set", "sentinel.masterSet=mymaster"}, options...)...))
+	return mustOutput(t, helmTemplate(append([]string{"--set", "sentinel.addresses=redis-sentinel", "--set", "sentinel.masterSet=mymaster"}, options...)...))
+}
+
+func helmTemplate(options ...string) *exec.Cmd {
+	return exec.Command("helm", append([]string{"template", "holdfast", "deploy/helm/holdfast"}, options...)...)
 }
 
 func TestPodServesThroughFailovers(t *testing.T) {

@@ -51,6 +51,17 @@ func (a *Authority) IssueCommonName(name string, expiresAt time.Time, usages ...
 	return a.signAndWrite(name, t, key)
 }
 
+// IssueForHost is like Issue, but the certificate is valid only for this host name.
+func (a *Authority) IssueForHost(name, host string) error {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return err
+	}
+	t := certTemplate(name)
+	t.NotAfter, t.DNSNames = time.Now().Add(24*time.Hour), []string{host}
+	return a.signAndWrite(name, t, key)
+}
+
 // Bundle writes name.pem with the first certificate of each part's .pem file. name may be a part.
 func (a *Authority) Bundle(name string, parts ...string) error {
 	var bundle []byte
