@@ -67,6 +67,9 @@ func TestSidecarSwitchesOverBeforeRedisStops(t *testing.T) {
 	if currentMaster(promoted) != promoted.ip {
 		promoted, replica = replica, promoted
 	}
+	// A StatefulSet first replaces the stopped pod. holdfast would fence a master that is left alone.
+	redisPod(t, "redis3", promoted.ip).containers["redis"].awaitOutput(t, "master_link_status:up", "redis-cli", "-a", password, "INFO", "replication")
+	w.replicated(t, 2)
 	replica.terminate(t, func(string) {})
 	w.awaitWrites(t)
 	if got := currentMaster(promoted); got != promoted.ip {
