@@ -76,7 +76,7 @@ config: {}
 
 # No image is published. Build one with "make image", and push it to your registry.
 image:
-  # Default: global.imageRegistry.
+  # global.imageRegistry overrides this.
   registry: ""
   repository: holdfast
   # Default: the chart's appVersion.

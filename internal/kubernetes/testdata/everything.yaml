@@ -26,6 +26,7 @@ config:
   limits: {max_clients: 1000000, replay_bytes: 16777216}
   drain: {timeout: 1m30s}
 image:
+  registry: overridden.example.com
   repository: tools/holdfast
   tag: "1.10"
   pullSecrets: [{name: pull}]

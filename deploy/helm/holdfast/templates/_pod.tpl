@@ -41,7 +41,7 @@ volumes:
 {{- /* The fields that their containers share. */ -}}
 {{- define "holdfast.container" -}}
 {{- $v := .Values -}}
-{{- $repository := list ($v.image.registry | default ($v.global).imageRegistry) $v.image.repository | compact | join "/" -}}
+{{- $repository := list (($v.global).imageRegistry | default $v.image.registry) $v.image.repository | compact | join "/" -}}
 {{- if $v.image.digest -}}
 image: {{ printf "%s@%s" $repository $v.image.digest | quote }}
 {{- else -}}
