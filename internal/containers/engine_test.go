@@ -54,8 +54,9 @@ type container string
 // startContainer starts a container in the background. args are those of "docker run".
 func startContainer(t *testing.T, args ...string) container {
 	t.Helper()
-	c := container(runEngine(t, append([]string{"run", "--detach"}, args...)...))
+	c := container(runEngine(t, append([]string{"create"}, args...)...))
 	c.removeAfter(t)
+	runEngine(t, "start", string(c))
 	return c
 }
 
@@ -104,5 +105,11 @@ func (c container) awaitOutput(t *testing.T, want string, args ...string) {
 func createNetwork(t *testing.T, name string) {
 	t.Helper()
 	runEngine(t, "network", "create", name)
-	t.Cleanup(func() { runEngine(t, "network", "rm", name) })
+	t.Cleanup(func() {
+		if *engine == "podman" { // a pod that failed to start would keep the network in use
+			_, _ = tryEngine("pod", "rm", "--all", "--force", "--time", "0")
+			_, _ = tryEngine("rm", "--all", "--force", "--time", "0")
+		}
+		runEngine(t, "network", "rm", name)
+	})
 }
