@@ -174,10 +174,12 @@ fuzz:
 		done
 	done
 
-# PLATFORM=linux/arm64 builds for that architecture. podman's own format has no HEALTHCHECK.
+# PLATFORM=linux/arm64 builds for that architecture. Docker's legacy builder cannot copy from a stage
+# of another architecture. podman's own format has no HEALTHCHECK.
+image: COMPILE_ON = linux/$(subst x86_64,amd64,$(subst aarch64,arm64,$(shell uname -m)))
 image:
-	BUILDAH_FORMAT=docker $(ENGINE) build $(BUILD_OPTIONS) \
-		--build-arg COMPILE_ON=linux/$(subst x86_64,amd64,$(subst aarch64,arm64,$(shell uname -m))) \
+	$(if $(filter-out $(COMPILE_ON),$(PLATFORM)),DOCKER_BUILDKIT=1) BUILDAH_FORMAT=docker $(ENGINE) build $(BUILD_OPTIONS) \
+		--build-arg COMPILE_ON=$(COMPILE_ON) \
 		$(if $(PLATFORM),--platform $(PLATFORM) --build-arg TARGETARCH=$(word 2,$(subst /, ,$(PLATFORM)))) \
 		--build-arg VERSION=$(VERSION) --build-arg COMMIT=$(COMMIT) -t $(IMAGE):$(VERSION) -t $(IMAGE):latest .
 
