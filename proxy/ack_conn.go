@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/node"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -82,7 +83,7 @@ func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
 	acks := cc.tracker
 	if cc != acks.control { // the dial was cancelled because the master changed
 		if res.err == nil {
-			closeFD(res.fd)
+			sys.Close(res.fd)
 		}
 		return
 	}
@@ -106,7 +107,7 @@ func (l *replyHandler) onControlConnEvent(cc *controlConn, ev uint32) {
 		return
 	}
 	u.in = append(u.in, l.buf[:n]...)
-	if n == 0 || full || ev&evPeerClosed != 0 || len(u.in) > maxBufferedReply || !acks.requestInFlight() {
+	if n == 0 || full || ev&sys.EventPeerClosed != 0 || len(u.in) > maxBufferedReply || !acks.requestInFlight() {
 		l.onControlConnError(acks, errControlConnBroken)
 		return
 	}

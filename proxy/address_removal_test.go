@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/proxy/internal/sys"
 )
 
 // CloseClientsAt closes the clients of the given address, including subscribers, and no others.
@@ -60,7 +61,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 			env.runOnLoop(l, func(l *loop) {
 				for fd := range l.slots {
 					if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
-						bytes += unackedBytes(fd)
+						bytes += sys.UnackedBytes(fd)
 					}
 				}
 			})
@@ -70,7 +71,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 	eventually(t, "the node to stop accepting data", func() bool {
 		allStuck := true // otherwise another upstream could become stuck after CloseClientsAt
 		env.forEachSharedUpstream(func(u *upstream) {
-			allStuck = allStuck && (unackedBytes(u.fd) == 0 || u.isStuck(time.Now().Add(-stallThreshold)))
+			allStuck = allStuck && (sys.UnackedBytes(u.fd) == 0 || u.isStuck(time.Now().Add(-stallThreshold)))
 		})
 		return allStuck && stuckBytes() > 0
 	})
@@ -83,7 +84,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 	}
 }
 
-// After resetOnClose, data that the peer has not yet received is never delivered.
+// After sys.ResetOnClose, data that the peer has not yet received is never delivered.
 func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -115,7 +116,7 @@ func TestResetOnCloseDiscardsUnsentData(t *testing.T) {
 		}
 		sent += n
 	}
-	resetOnClose(fd)
+	sys.ResetOnClose(fd)
 	file.Close()
 	if got, err := io.Copy(io.Discard, in); !errors.Is(err, syscall.ECONNRESET) || got >= int64(sent) {
 		t.Errorf("received %d of %d bytes and error %v, want fewer bytes and ECONNRESET", got, sent, err)

@@ -8,6 +8,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -143,7 +144,7 @@ func (l *holdManager) runDial(req dialRequest) {
 		onUnreachable(req.view.Master) // its host name may now resolve to a different address
 	}
 	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
-		closeFD(res.fd)
+		sys.Close(res.fd)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
 
@@ -33,8 +34,7 @@ func (e *roleError) Error() string { return "reports role:" + e.role }
 // connect dials the View's master, logs in, checks the role and replays the client's state. All of
 // this must succeed before the upstream may carry a client's command.
 func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
-	d := net.Dialer{Timeout: p.nodeTimeout, KeepAlive: 30 * time.Second}
-	c, err := d.DialContext(req.ctx, "tcp", req.view.Master)
+	c, err := p.dialNode(req.ctx, req.view.Master)
 	if errors.Is(err, syscall.ECONNRESET) && !req.tunnel { // the node accepted and closed the connection before it was used
 		return p.classifySilentClose(req, p.nodes.ExplainNoReply(err))
 	}
@@ -62,10 +62,21 @@ func (p *Proxy) connect(req *dialRequest, res *dialResult) error {
 			return err
 		}
 	}
-	if res.fd, err = dupConn(c); err == nil && res.tls != nil {
-		growSendBuffer(res.fd)
+	if res.fd, err = sys.DupConn(c); err == nil && res.tls != nil {
+		sys.GrowSendBuffer(res.fd)
 	}
 	return err
+}
+
+// dialNode opens a TCP connection with keepalives. It uses the same dial function as the tracker.
+func (p *Proxy) dialNode(ctx context.Context, addr string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, p.nodeTimeout)
+	defer cancel()
+	c, err := p.nodes.Dial(ctx, "tcp", addr)
+	if tcp, ok := c.(*net.TCPConn); ok {
+		_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{Enable: true, Idle: 30 * time.Second}) // fails only on a broken connection
+	}
+	return c, err
 }
 
 // runHandshake performs the handshake with the node over c.
@@ -112,20 +123,6 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 // handshakeTimeout is the time allowed for a handshake in addition to nodeTimeout. Replaying
 // thousands of subscriptions takes longer than a PING.
 const handshakeTimeout = 2 * time.Second
-
-// dupConn duplicates c's descriptor for use outside the Go runtime. Closing c afterwards removes
-// the original from the runtime's poller and leaves the duplicate open.
-func dupConn(c net.Conn) (fd int, err error) {
-	raw, err := c.(syscall.Conn).SyscallConn()
-	if err != nil {
-		return -1, err
-	}
-	fd = -1
-	if cerr := raw.Control(func(f uintptr) { fd, err = dupCloexec(int(f)) }); cerr != nil {
-		return -1, cerr
-	}
-	return fd, err
-}
 
 // handshake sets up a connection before a loop takes it over.
 type handshake struct {

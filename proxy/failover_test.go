@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/proxy/internal/sys"
 )
 
 // newTwoNodeEnv starts two scripted nodes and a proxy. The first node is the master.
@@ -116,7 +117,7 @@ func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 				<-viewChanged
 				for _, slot := range l.slots {
 					if slot.session != nil {
-						l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
+						l.requests.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
 					}
 				}
 				close(done)

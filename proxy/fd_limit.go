@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // The open file limit is divided up so that clients cannot use the descriptors needed for probes,
@@ -70,7 +71,7 @@ func httpFDReserve(limit int64) int64 { return min(max(limit/32, 24), 256) }
 
 // fdLimit returns the open file limit. It is not cached, because prlimit can change it.
 func fdLimit() int64 {
-	if limit := rlimitNoFile(); limit > 0 {
+	if limit := sys.OpenFileLimit(); limit > 0 {
 		return min(limit, math.MaxInt32)
 	}
 	return math.MaxInt32
@@ -167,7 +168,7 @@ func (f *fdAccounting) clientBound() Bound {
 // fdBound returns the Bound for descriptors. The reserve counts as used.
 func (f *fdAccounting) fdBound() Bound {
 	limit := fdLimit()
-	return Bound{Name: "files", Key: "LimitNOFILE", Used: f.numCommitted() + limit - f.budgetFor(limit).longLived, Limit: rlimitNoFile()}
+	return Bound{Name: "files", Key: "LimitNOFILE", Used: f.numCommitted() + limit - f.budgetFor(limit).longLived, Limit: sys.OpenFileLimit()}
 }
 
 // CanInherit reports whether there is room for clients of the old process that need the given

@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/upgrade"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -116,9 +117,9 @@ type clientSample struct {
 
 func (c clientSample) newSession(t *testing.T, l *loop) *session {
 	t.Helper()
-	fd, peer, err := socketPair()
+	fd, peer, err := sys.SocketPair()
 	must(t, err)
-	t.Cleanup(func() { closeFD(fd); closeFD(peer) })
+	t.Cleanup(func() { sys.Close(fd); sys.Close(peer) })
 	lis := l.proxy.listeners[c.listener]
 	s := &session{listener: lis, backend: l.backends[lis.master.index], id: 1<<60 + 1, fd: fd, lastSend: sendState{at: l.now}}
 	s.auth.authenticated = lis.cfg.Password == ""

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/handover"
+	"holdfast/proxy/internal/sys"
 )
 
 var (
@@ -40,8 +40,10 @@ func (s *session) isQuiescing(now time.Time) bool {
 func (p *Proxy) ListenerFiles() map[string]*os.File {
 	all := map[string]*os.File{}
 	for _, lis := range p.listeners {
-		if f := handover.DupListener(lis.socket.Load()); f != nil {
-			all[lis.cfg.Address] = f
+		if ln := lis.socket.Load(); ln != nil {
+			if f, err := ln.File(); err == nil {
+				all[lis.cfg.Address] = f
+			}
 		}
 	}
 	return all
@@ -128,7 +130,7 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 				}
 				result.Add(HandoverResult{1, time.Since(c.lastServedAt)})
 				for _, fd := range c.Files {
-					closeFD(fd)
+					sys.Close(fd)
 				}
 			}
 			if accepted == nil {

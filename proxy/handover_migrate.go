@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/handover"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
 
@@ -186,14 +187,14 @@ func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *ShadowSubsc
 		}
 		err := errClientLimit
 		if p.FreeClientSlots() > 0 {
-			setClientSocketOptions(fd)
+			sys.SetClientOptions(fd)
 			if p.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession(append([]int{fd}, upstreamFDs...), snap, lis, state, pending) }) {
 				return nil
 			}
 			err = errShuttingDown
 		}
 		for _, fd := range upstreamFDs {
-			closeFD(fd)
+			sys.Close(fd)
 		}
 		return err
 	}, nil

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/proxy/internal/sys"
 )
 
 var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
@@ -51,7 +52,7 @@ func (env *testEnv) migrateWithShadows(next *testEnv, shadows *ShadowSubscribers
 	hook()
 	to := netip.MustParseAddrPort(env.proxy.Stats().Listeners[0].Address)
 	for _, c := range all {
-		fd, err := dupCloexec(c.Files[0])
+		fd, err := sys.Dup(c.Files[0])
 		if err != nil {
 			env.t.Fatal(err)
 		}
@@ -63,7 +64,7 @@ func (env *testEnv) migrateWithShadows(next *testEnv, shadows *ShadowSubscribers
 			env.t.Errorf("resuming a migrated client: %v", err)
 		}
 		for _, fd := range c.Files {
-			closeFD(fd)
+			sys.Close(fd)
 		}
 	}
 	return len(all)
@@ -290,7 +291,7 @@ func TestMigrationFailsWithoutShadowSubscriber(t *testing.T) {
 		t.Errorf("resume() = %v, want errShadowLost", err)
 	}
 	for _, fd := range all[0].Files {
-		closeFD(fd)
+		sys.Close(fd)
 	}
 }
 

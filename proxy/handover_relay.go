@@ -8,6 +8,8 @@ import (
 	"os"
 	"sync"
 	"syscall"
+
+	"holdfast/proxy/internal/sys"
 )
 
 // A TLS connection cannot leave the process that has its keys. When a TLS client is handed over,
@@ -45,9 +47,9 @@ func (s *session) endpoints() relayInfo {
 		return *s.relayedBy
 	}
 	if s.proxiedPeer != nil {
-		return relayInfo{os.Getpid(), localAddress(s.fd), *s.proxiedPeer}
+		return relayInfo{os.Getpid(), sys.LocalAddress(s.fd), *s.proxiedPeer}
 	}
-	return relayInfo{os.Getpid(), localAddress(s.fd), peerAddress(s.fd)}
+	return relayInfo{os.Getpid(), sys.LocalAddress(s.fd), sys.PeerAddress(s.fd)}
 }
 
 // relayedClientCounts counts the clients whose TLS another process handles, by that process.
@@ -98,7 +100,7 @@ func (l *loop) closeRelay(r *relay) {
 
 // onRelayEvent forwards up to one buffer of data in each direction.
 func (l *loop) onRelayEvent(r *relay, fd int, ev uint32) {
-	if ev&evPeerClosed != 0 {
+	if ev&sys.EventPeerClosed != 0 {
 		r.clientClosed, r.sessionClosed = r.clientClosed || fd == r.clientFD, r.sessionClosed || fd == r.pairFD
 	}
 	l.relayFromClient(r)
@@ -125,7 +127,7 @@ func (l *loop) relayFromClient(r *relay) {
 	}
 	r.toSession = bytes.Clone(r.write(r.pairFD, l.buf[:n]))
 	if full || r.clientClosed {
-		l.poller.rearm(r.clientFD, l.slots[r.clientFD].gen)
+		l.poller.Rearm(r.clientFD, l.slots[r.clientFD].gen)
 	}
 }
 
@@ -133,7 +135,7 @@ func (l *loop) relayFromClient(r *relay) {
 // answered.
 func (r *relay) forwardEOF() {
 	r.clientEOF = true
-	shutdownWrite(r.pairFD)
+	sys.ShutdownWrite(r.pairFD)
 }
 
 // relayToClient forwards data from the session to its client.
@@ -142,7 +144,7 @@ func (l *loop) relayToClient(r *relay) {
 		return
 	}
 	chunk := l.buf[:readBufferSize/2]
-	n, errno := rawRead(r.pairFD, chunk)
+	n, errno := sys.Read(r.pairFD, chunk)
 	if errno == syscall.EAGAIN {
 		return
 	}
@@ -151,7 +153,7 @@ func (l *loop) relayToClient(r *relay) {
 	}
 	r.toClient = bytes.Clone(r.write(r.clientFD, l.encrypt(r.tls, chunk[:n])))
 	if n == len(chunk) || r.sessionClosed {
-		l.poller.rearm(r.pairFD, l.slots[r.pairFD].gen)
+		l.poller.Rearm(r.pairFD, l.slots[r.pairFD].gen)
 	}
 }
 
@@ -159,7 +161,7 @@ func (l *loop) relayToClient(r *relay) {
 // that side is closed, the data is discarded.
 func (r *relay) write(fd int, b []byte) (rest []byte) {
 	for len(b) > 0 && !(fd == r.clientFD && r.writeClosed) {
-		n, errno := rawWrite(fd, b)
+		n, errno := sys.Write(fd, b)
 		switch {
 		case errno == syscall.EAGAIN:
 			return b

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // A subscriber must not miss messages while it migrates, so the target machine subscribes first. A
@@ -100,14 +101,14 @@ func (ss *ShadowSubscribers) add(snapshot []byte) error {
 	case ss.proxy.FreeClientSlots() == 0:
 		return errClientLimit
 	}
-	clientFD, sessionFD, err := socketPair()
+	clientFD, sessionFD, err := sys.SocketPair()
 	if err != nil {
 		return err
 	}
 	snap.migrated = true
 	if !ss.proxy.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession([]int{sessionFD}, snap, lis, state, nil) }) {
-		closeFD(clientFD)
-		closeFD(sessionFD)
+		sys.Close(clientFD)
+		sys.Close(sessionFD)
 		return errShuttingDown
 	}
 	ss.byID[snap.ID] = shadowSubscriber{clientFD, sessionFD}
@@ -137,7 +138,7 @@ func (ss *ShadowSubscribers) Ready() (ids []uint64) {
 // Close closes the shadow subscribers whose clients have not arrived.
 func (ss *ShadowSubscribers) Close() {
 	for _, shadow := range ss.byID {
-		closeFD(shadow.clientFD) // the session closes as if its client had disconnected
+		sys.Close(shadow.clientFD) // the session closes as if its client had disconnected
 	}
 }
 
@@ -150,12 +151,12 @@ func (ss *ShadowSubscribers) takeOver(snap *sessionSnapshot) (state *command.Sta
 		return nil, nil
 	}
 	delete(ss.byID, snap.ID)
-	defer closeFD(shadow.clientFD)
+	defer sys.Close(shadow.clientFD)
 	c, messages := ss.detach(shadow, snap.ID)
 	if c.Form == nil {
 		return nil, nil
 	}
-	closeFD(c.Files[0])
+	sys.Close(c.Files[0])
 	shadowSnap, state, _, err := decodeSnapshot(c.Form)
 	if err != nil || shadowSnap.Upstream == nil {
 		return nil, nil
@@ -183,7 +184,7 @@ func (ss *ShadowSubscribers) detach(shadow shadowSubscriber, id uint64) (c Clien
 				c, _ = l.detachSession(s)
 			}
 		})
-		for n, _ := rawRead(shadow.clientFD, b); n > 0; n, _ = rawRead(shadow.clientFD, b) {
+		for n, _ := sys.Read(shadow.clientFD, b); n > 0; n, _ = sys.Read(shadow.clientFD, b) {
 			if messages = append(messages, b[:n]...); c.Form == nil && len(messages) > ss.proxy.maxOutputBytes {
 				return c, messages
 			}

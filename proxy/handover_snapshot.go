@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -192,7 +193,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		return Client{}, err
 	}
 	if tlsRelay != nil {
-		if tlsRelay.pairFD, c.Files[0], err = socketPair(); err != nil {
+		if tlsRelay.pairFD, c.Files[0], err = sys.SocketPair(); err != nil {
 			return Client{}, err
 		}
 	}
@@ -385,7 +386,7 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	if _, err := l.registerFD(s.fd, s, nil); err != nil {
 		s.pending = pending
 		if l.closeSession(s, closeStateLost); snap.Upstream != nil {
-			closeFD(files[1])
+			sys.Close(files[1])
 		}
 		return s
 	}

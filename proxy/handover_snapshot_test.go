@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/proxy/internal/sys"
 )
 
 // reloadWithHook hands the only client over to a new proxy. It calls hook while the client belongs
@@ -198,7 +199,7 @@ func TestUnpollableUpstreamIsTreatedAsLost(t *testing.T) {
 	env.reloadWithHook(func(_ *testEnv, c Client) {
 		file, err := syscall.Open(os.DevNull, syscall.O_CLOEXEC, 0) // epoll rejects this file
 		must(t, err)
-		closeFD(c.Files[1])
+		sys.Close(c.Files[1])
 		c.Files[1] = file
 	})
 	c.expectPrefix("-UNCERTAIN ")

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // reload starts a new proxy, hands the clients over to it as a reload would, and returns it.
@@ -32,7 +33,7 @@ func (env *testEnv) adoptClients(all []Client) (adopted []bool) {
 		clone := c
 		clone.Files = nil
 		for _, fd := range c.Files {
-			copied, err := dupCloexec(fd)
+			copied, err := sys.Dup(fd)
 			if err != nil {
 				env.t.Error(err)
 			}

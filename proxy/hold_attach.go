@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // A session that needs an upstream joins a shared one, takes a spare, or waits for a new one. This
@@ -152,7 +153,7 @@ func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
 		l.onDialError(req, res.err)
 		return
 	case req.view != backend.view || req.view != backend.master.tracker.View():
-		closeFD(res.fd)
+		sys.Close(res.fd)
 		l.retryWaiters(pool)
 		return
 	}
@@ -218,7 +219,7 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 	s := req.session
 	if !req.stillWanted() {
 		if res.fd >= 0 {
-			closeFD(res.fd)
+			sys.Close(res.fd)
 		}
 		return
 	}
@@ -227,12 +228,12 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 	case res.err != nil:
 		l.onDialError(req, res.err)
 	case req.view != req.backend.master.tracker.View():
-		closeFD(res.fd)
+		sys.Close(res.fd)
 		l.tryAttach(s)
 	case req.backend.master.hasReservedSlot(l.now):
-		closeFD(res.fd) // leave the slot to a shared upstream
+		sys.Close(res.fd) // leave the slot to a shared upstream
 	case res.loginRequired && s.auth.access == accessOpen && l.placement.onLoginRevoked(s):
-		closeFD(res.fd)
+		sys.Close(res.fd)
 	default:
 		l.attachExclusive(req, res)
 	}
@@ -289,7 +290,7 @@ const tcpUserTimeout = time.Minute
 
 // initUpstream configures and counts a new upstream.
 func (l *loop) initUpstream(u *upstream) {
-	setTCPUserTimeout(u.fd)
+	sys.SetUserTimeout(u.fd, tcpUserTimeout)
 	if u.tls != nil {
 		l.ensureTLSBuffer()
 	}

@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 func TestCommandsAreHeldWhileFenced(t *testing.T) {
@@ -221,7 +222,7 @@ func TestTickIsNotLost(t *testing.T) {
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))
 		l.wake() // simulate the timer
-		l.dispatch(l.wakeFD, 0, evRead)
+		l.dispatch(l.wakeFD, 0, sys.EventRead)
 	})
 	c.expectPrefix("-MASTERDOWN ")
 }

@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"context"
-	"errors"
-	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -13,9 +11,9 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/handover"
 	"holdfast/loglimit"
 	"holdfast/proxy/internal/endpoint"
+	"holdfast/proxy/internal/sys"
 )
 
 // listener accepts clients on one address.
@@ -42,11 +40,11 @@ type listener struct {
 
 	inherited *os.File // socket from the old process or from Bind, until listen takes it; if nil, listen binds the address
 
-	socket        atomic.Pointer[net.TCPListener] // the listening socket; nil while not accepting
-	boundAddr     atomic.Pointer[string]          // its address; nil while not accepting
-	lastBoundAddr atomic.Pointer[string]          // like boundAddr, but kept afterwards
-	listenErr     atomic.Pointer[string]          // why the listener is not accepting
-	logLimit      loglimit.Limit                  // rate-limits the log messages of serve
+	socket        atomic.Pointer[sys.Listener] // the listening socket; nil while not accepting
+	boundAddr     atomic.Pointer[string]       // its address; nil while not accepting
+	lastBoundAddr atomic.Pointer[string]       // like boundAddr, but kept afterwards
+	listenErr     atomic.Pointer[string]       // why the listener is not accepting
+	logLimit      loglimit.Limit               // rate-limits the log messages of serve
 }
 
 func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *listener {
@@ -119,57 +117,37 @@ func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 }
 
 // listen uses the inherited socket, or binds the address.
-func (lis *listener) listen(ctx context.Context) (*net.TCPListener, error) {
-	var lc net.ListenConfig
-	if lis.virtual {
-		lc.Control = enableFreeBind
-	}
+func (lis *listener) listen(ctx context.Context) (*sys.Listener, error) {
 	f := lis.inherited
 	lis.inherited = nil
-	return handover.Listen(ctx, f, &lc, lis.cfg.Address)
+	return sys.Listen(ctx, f, lis.cfg.Address, lis.virtual)
 }
 
 // accept passes new clients to the loops until ctx is done or the socket fails.
-func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *net.TCPListener) error {
-	// Accept on the raw descriptor. A net.Listener would create a net.Conn and register it with the
-	// runtime's poller, but a loop needs only the descriptor.
-	f, err := ln.File()
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	raw, err := f.SyscallConn()
-	if err != nil {
-		return err
-	}
-	addr := ln.Addr().String()
+func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *sys.Listener) error {
+	addr := ln.Addr()
 	lis.registerAddress(addr)
 	lis.socket.Store(ln)
 	lis.lastBoundAddr.Store(&addr)
 	lis.boundAddr.Store(&addr)
 	lis.listenErr.Store(nil)
 	lis.proxy.log.Info().Str("address", addr).Str("master", lis.master.name).Str("mode", lis.modeName()).Msg("listening")
-	stop := context.AfterFunc(ctx, func() { f.Close() })
+	stop := context.AfterFunc(ctx, ln.Close)
 	defer stop()
 	delay := time.Duration(0)
 	for {
-		var fd int
-		var acceptErr error
-		err := raw.Read(func(lfd uintptr) bool {
-			fd, acceptErr = rawAccept(int(lfd))
-			return acceptErr != syscall.EAGAIN
-		})
-		switch {
-		case err != nil:
-			return err
-		case acceptErr == nil:
+		fd, err := ln.Accept()
+		switch errno, isErrno := err.(syscall.Errno); {
+		case err == nil:
 			delay = 0
 			lis.admit(handshakeCtx, fd)
-		case errors.Is(acceptErr, syscall.ECONNABORTED) || errors.Is(acceptErr, syscall.EINTR):
+		case !isErrno:
+			return err
+		case errno == syscall.ECONNABORTED || errno == syscall.EINTR:
 		default:
 			// Out of descriptors or memory: back off as net/http does.
 			delay = min(max(2*delay, 5*time.Millisecond), time.Second)
-			lis.logLimit.Event(time.Now(), "accept", acceptErr.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", acceptErr.Error()).Str("why", acceptErr.Error()).Msg("cannot accept client connections (retrying)")
+			lis.logLimit.Event(time.Now(), "accept", err.Error(), lis.proxy.log.Warn()).Str("address", addr).Str("reason", err.Error()).Str("why", err.Error()).Msg("cannot accept client connections (retrying)")
 			select {
 			case <-ctx.Done():
 			case <-time.After(delay):
@@ -185,14 +163,14 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 	p.accepted.Add(1)
 	expectHeader, ok := lis.checkPeer(fd) // first, so that a denied client cannot evict another
 	if !ok {
-		closeFD(fd)
+		sys.Close(fd)
 		return
 	}
 	lis.unassigned.Add(1)
 	if limit := lis.exceededLimit(p.clients.Add(1)); limit != "" {
 		p.rejectedClients.Add(1)
 		if lis.tls == nil {
-			rawWrite(fd, []byte(textMaxClients))
+			sys.Write(fd, []byte(textMaxClients))
 		}
 		lis.reject(fd)
 		lis.logLimit.Event(time.Now(), "full", limit, p.log.Warn()).Str("address", lis.cfg.Address).Str("limit", limit).Int64("clients", p.clients.Load()).
@@ -257,7 +235,7 @@ type acceptedConn struct {
 
 // assignToLoop gives a client an id and passes it to its loop.
 func (lis *listener) assignToLoop(conn acceptedConn) {
-	setClientSocketOptions(conn.fd)
+	sys.SetClientOptions(conn.fd)
 	p := lis.proxy
 	conn.id = p.lastClientID.Add(1)
 	l := p.loopForClient(conn.id)
@@ -269,7 +247,7 @@ func (lis *listener) assignToLoop(conn acceptedConn) {
 // reject closes the connection of a client that no loop owns.
 func (lis *listener) reject(fd int) {
 	lis.releaseClientSlot()
-	closeFD(fd)
+	sys.Close(fd)
 }
 
 // releaseClientSlot removes a client that no loop owns from the client counts.

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/loglimit"
 	"holdfast/proxy/internal/proxyheader"
+	"holdfast/proxy/internal/sys"
 )
 
 // A listener's networks and proxy_protocol decide who may connect, and which address counts as the
@@ -70,7 +71,7 @@ func (lis *listener) checkPeer(fd int) (expectHeader, ok bool) {
 	if len(lis.cfg.Networks) == 0 && len(lis.cfg.ProxyProtocol) == 0 {
 		return false, true
 	}
-	switch peer := peerAddress(fd); {
+	switch peer := sys.PeerAddress(fd); {
 	case !peer.IsValid(): // already reset
 		return false, false
 	case lis.cfg.ProxyProtocol.Contains(peer.Addr()):

@@ -4,22 +4,21 @@ import (
 	"context"
 	"net"
 	"net/netip"
-	"os"
 	"time"
+
+	"holdfast/proxy/internal/sys"
 )
 
 // setUp does the steps of accepting a client that may block: it reads the PROXY header and runs the
 // TLS handshake. It then passes the client to a loop or to the Sentinel endpoint. It runs in its
 // own goroutine, and takes ownership of fd.
 func (lis *listener) setUp(ctx context.Context, fd int, expectHeader bool) {
-	peer := peerAddress(fd)
+	peer := sys.PeerAddress(fd)
 	if expectHeader && !peer.IsValid() { // reset since checkPeer
 		lis.reject(fd)
 		return
 	}
-	f := os.NewFile(uintptr(fd), "client")
-	nc, err := net.FileConn(f)
-	f.Close()
+	nc, err := sys.FileConn(fd)
 	if err != nil {
 		lis.releaseClientSlot()
 		lis.logSetupError(peer, err)
@@ -59,7 +58,7 @@ func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.Addr
 		lis.assignToEndpoint(nc, peer)
 		return true
 	}
-	if conn.fd, err = dupConn(nc); err != nil {
+	if conn.fd, err = sys.DupConn(nc); err != nil {
 		lis.logSetupError(peer, err)
 		return false
 	}

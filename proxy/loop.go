@@ -11,6 +11,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/loglimit"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -44,7 +45,7 @@ type loop struct {
 
 	proxy    *Proxy
 	log      zerolog.Logger
-	poller   *poller
+	poller   *sys.Poller
 	wakeFD   int      // an eventfd that wakes the loop
 	slots    []fdSlot // indexed by file descriptor
 	buf      []byte
@@ -122,13 +123,13 @@ type backend struct {
 }
 
 func newLoop(p *Proxy) (*loop, error) {
-	poller, err := newPoller()
+	poller, err := sys.NewPoller()
 	if err != nil {
 		return nil, err
 	}
-	wakeFD, err := newEventFD()
+	wakeFD, err := sys.NewEventFD()
 	if err != nil {
-		poller.close()
+		poller.Close()
 		return nil, err
 	}
 	l := &loop{proxy: p, log: p.log, poller: poller, wakeFD: wakeFD, buf: make([]byte, readBufferSize)}
@@ -151,7 +152,7 @@ func newLoop(p *Proxy) (*loop, error) {
 	}
 	l.timer = time.AfterFunc(time.Hour, l.wake)
 	l.timer.Stop()
-	return l, poller.addEventFD(wakeFD)
+	return l, poller.AddEventFD(wakeFD)
 }
 
 // post queues a function to run in the loop. It is safe for concurrent use. If the loop has
@@ -163,7 +164,7 @@ func (l *loop) post(task func(*loop)) bool {
 		return false
 	}
 	if l.tasks = append(l.tasks, task); len(l.tasks) == 1 {
-		signalEventFD(l.wakeFD)
+		sys.SignalEventFD(l.wakeFD)
 	}
 	return true
 }
@@ -173,7 +174,7 @@ func (l *loop) wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.stopped {
-		signalEventFD(l.wakeFD)
+		sys.SignalEventFD(l.wakeFD)
 	}
 }
 
@@ -190,9 +191,9 @@ func (l *loop) scheduleTick(d time.Duration) {
 func (l *loop) run() {
 	defer l.shutdown()
 	for !l.draining || l.numSessions+l.numRelays > 0 || l.hold.activeDials > 0 {
-		l.handleEvents(l.poller.wait(len(l.ready) == 0 && len(l.upstreams.readQueue) == 0 && len(l.replicas.readQueue) == 0))
+		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.upstreams.readQueue) == 0 && len(l.replicas.readQueue) == 0))
 		if len(l.upstreams.flushQueue)+len(l.replicas.flushQueue) > 0 {
-			l.handleEvents(l.poller.wait(false)) // batch commands that arrived in the meantime into the same write
+			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
 		if l.tickScheduled && !l.now.Before(l.nextTickAt) {
@@ -210,7 +211,7 @@ func (l *loop) run() {
 
 // handleEvents dispatches events, upstreams first, so that an upstream does not appear slow merely
 // because the loop read it late.
-func (l *loop) handleEvents(events []event) {
+func (l *loop) handleEvents(events []sys.Event) {
 	l.now = time.Now()
 	for _, upstreamPass := range []bool{true, false} {
 		for i := range events {
@@ -244,7 +245,7 @@ func (l *loop) resumeDeferred() {
 // dispatch passes an event to the owner of its descriptor.
 func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 	if fd == l.wakeFD {
-		resetEventFD(l.wakeFD)
+		sys.ResetEventFD(l.wakeFD)
 		l.now = time.Now() // the timer may have fired since this round began, and fires only once
 		l.runTasks()
 		return
@@ -296,8 +297,8 @@ func (l *loop) shutdown() {
 			l.upstreams.closeUpstream(u)
 		}
 	}
-	l.poller.close()
-	closeFD(l.wakeFD)
+	l.poller.Close()
+	sys.Close(l.wakeFD)
 }
 
 // registerFD records the owner of a descriptor and watches it for events.
@@ -308,20 +309,20 @@ func (l *loop) registerFD(fd int, s *session, u *upstream) (gen uint32, err erro
 	slot := &l.slots[fd]
 	slot.gen++
 	slot.session, slot.upstream = s, u
-	return slot.gen, l.poller.add(fd, slot.gen)
+	return slot.gen, l.poller.Add(fd, slot.gen)
 }
 
 // closeAndUnregisterFD closes a descriptor, which also removes it from the epoll instance.
 func (l *loop) closeAndUnregisterFD(fd int) {
 	l.slots[fd] = fdSlot{gen: l.slots[fd].gen + 1}
-	closeFD(fd)
+	sys.Close(fd)
 }
 
 // unregisterFD removes a descriptor from the epoll instance without closing it. Closing would not
 // remove it if another process already has a duplicate.
 func (l *loop) unregisterFD(fd int) {
 	l.slots[fd] = fdSlot{gen: l.slots[fd].gen + 1}
-	l.poller.remove(fd)
+	l.poller.Remove(fd)
 }
 
 // allSessions yields the loop's sessions. It may skip sessions that are added during the iteration.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // sparePool keeps idle connections whose only state is their key and label (client name and
@@ -126,7 +127,7 @@ func (l *placement) putSpare(u *upstream) {
 // readable if the node closes it or sends something unexpected, so it is closed.
 func (l *placement) onSpareEvent(u *upstream, ev uint32) {
 	switch {
-	case ev&evRead == 0:
+	case ev&sys.EventRead == 0:
 	case u == u.backend.authProbe.upstream:
 		l.hold.readAuthProbeReply(u)
 	default:

@@ -10,6 +10,7 @@ import (
 	"holdfast/internal/redistest"
 	"holdfast/internal/suite"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -105,7 +106,7 @@ func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 	var res dialResult
 	if err := env.proxy.connect(&req, &res); err != nil || res.loginRequired {
 		if err == nil {
-			closeFD(res.fd)
+			sys.Close(res.fd)
 		}
 		return // the master is down or requires a login
 	}

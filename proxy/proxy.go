@@ -20,6 +20,7 @@ import (
 // Proxy is the data path: the listeners, the event loops and their shared state.
 type Proxy struct {
 	log       zerolog.Logger
+	createdAt time.Time
 	masters   []*master
 	listeners []*listener
 	loops     []*loop
@@ -110,6 +111,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	p := &Proxy{
 		relayedClients:     relayedClientCounts{byPID: map[int]int{}},
 		log:                log,
+		createdAt:          time.Now(),
 		nodes:              group.Nodes(),
 		tlsLimits:          newTLSLimits(),
 		hold:               cfg.Hold,

@@ -8,6 +8,7 @@ import (
 
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // All clients with the same key share one connection to a replica. holdfast queries the replica's
@@ -185,12 +186,12 @@ func (l *replicaRouter) write(r *replicaConn) {
 
 // onEvent handles an event on a replica connection.
 func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
-	if ev&evWrite != 0 && r.upstream.writeBlocked {
+	if ev&sys.EventWrite != 0 && r.upstream.writeBlocked {
 		r.upstream.writeBlocked = false
 		l.write(r)
 	}
-	if ev&evRead != 0 && r.upstream != nil {
-		r.upstream.nodeClosed = r.upstream.nodeClosed || ev&evPeerClosed != 0
+	if ev&sys.EventRead != 0 && r.upstream != nil {
+		r.upstream.nodeClosed = r.upstream.nodeClosed || ev&sys.EventPeerClosed != 0
 		l.read(r)
 	}
 }
@@ -545,7 +546,7 @@ func (l *replicaRouter) checkStalled() {
 			r.active = false
 			return true
 		case elapsed <= stallThreshold || r.throttled:
-		case elapsed > l.proxy.nodeTimeout && unackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
+		case elapsed > l.proxy.nodeTimeout && sys.UnackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
 			l.onConnLost(r, "is not responding")
 		default:
 			l.resumeAnswered(r, r.replInfo.positionAfterRead())

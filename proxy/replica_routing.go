@@ -9,6 +9,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -364,7 +365,7 @@ func (l *replicaRouter) onDialed(req dialRequest, res dialResult) {
 	r := req.replica
 	r.dialing = false
 	if res.err == nil && res.loginRequired {
-		closeFD(res.fd)
+		sys.Close(res.fd)
 		res.err = errors.New("requires a login")
 	}
 	u := &upstream{replica: r, backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified}

@@ -4,6 +4,7 @@ import (
 	"syscall"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
 
@@ -45,21 +46,21 @@ const maxInFlight = 1 << 20
 
 // onClientEvent handles an event on a client's socket.
 func (l *requestHandler) onClientEvent(s *session, ev uint32) {
-	if ev&evWrite != 0 && len(s.out.buf) > 0 {
+	if ev&sys.EventWrite != 0 && len(s.out.buf) > 0 {
 		if !l.replies.flushClient(s) {
 			return
 		}
 	}
-	if ev&evRead == 0 {
+	if ev&sys.EventRead == 0 {
 		return
 	}
-	if ev&evHangup != 0 {
+	if ev&sys.EventHangup != 0 {
 		l.replies.markWriteClosed(s)
 	}
 	// The peer's close is a single edge-triggered event, so it must be recorded: while the session
 	// is not being read, nothing else reveals that the client is gone. Even after a reset, the
 	// socket still contains the data received before it.
-	s.in.peerClosed = s.in.peerClosed || ev&evPeerClosed != 0
+	s.in.peerClosed = s.in.peerClosed || ev&sys.EventPeerClosed != 0
 	s.in.mayHaveMore, s.in.backlog.socketDrained = !s.in.eof, false
 	l.readOrDiscard(s)
 	switch {

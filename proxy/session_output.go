@@ -4,6 +4,7 @@ import (
 	"syscall"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // replyHandler processes replies and writes them to clients.
@@ -71,10 +72,10 @@ func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
 // writeClient writes to the client's socket and returns how many bytes of p were consumed. If the
 // client is gone, all of p is discarded, because its commands are still executed.
 func (l *replyHandler) writeClient(s *session, p []byte) (n int) {
-	n, errno := rawWrite(s.fd, p)
+	n, errno := sys.Write(s.fd, p)
 	if errno != 0 && errno != syscall.EAGAIN {
 		l.markWriteClosed(s)
-		shutdownWrite(s.fd) // make sure that the client sees EOF, whatever the error was
+		sys.ShutdownWrite(s.fd) // make sure that the client sees EOF, whatever the error was
 		return len(p)
 	}
 	s.countBytesOut(n)

@@ -9,6 +9,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // pinCounts returns the non-zero pin counters by reason.
@@ -276,7 +277,7 @@ func TestSpareClosedByServerIsDiscarded(t *testing.T) {
 	c.doExpect(ok, "DISCARD")
 	eventually(t, "a spare", func() bool { return env.numSpares() == 1 })
 	before := env.tracker.View()
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { shutdownWrite(l.backends[0].spares.upstreams[0].fd) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { sys.ShutdownWrite(l.backends[0].spares.upstreams[0].fd) })
 	eventually(t, "the spare to be discarded", func() bool { return env.numSpares() == 0 })
 	if v := env.tracker.View(); v != before {
 		t.Errorf("a closed spare changed the View to %+v", v)
@@ -298,7 +299,7 @@ func TestFormerlySharedSpareClosedByServerAffectsNoClient(t *testing.T) {
 	eventually(t, "a spare", func() bool { return env.proxy.Stats().Shared == 1 && env.numSpares() > 0 })
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, u := range l.backends[0].spares.upstreams {
-			shutdownWrite(u.fd)
+			sys.ShutdownWrite(u.fd)
 		}
 	})
 	eventually(t, "the spares to be discarded", func() bool { return env.numSpares() == 0 })

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 )
 
 // Redis replies in order on each connection. If the next reply on a shared upstream is overdue
@@ -37,11 +38,11 @@ func (sh *sharedState) isOverdue(now time.Time, threshold time.Duration) bool {
 // reconnects through another holdfast may retry its write there and continue. The original write
 // must not arrive after that, when the network recovers.
 func (u *upstream) isStuck(now time.Time) bool {
-	return u.shared != nil && u.shared.isStalled(now) && unackedBytes(u.fd) > 0
+	return u.shared != nil && u.shared.isStalled(now) && sys.UnackedBytes(u.fd) > 0
 }
 
 // maxTCPRetransmits is the number of TCP retransmissions, which take up to three seconds, after
-// which a connection may be considered blackholed. setTCPUserTimeout applies to every connection,
+// which a connection may be considered blackholed. sys.SetUserTimeout applies to every connection,
 // but takes longer.
 const maxTCPRetransmits = 4
 
@@ -51,7 +52,7 @@ const reasonBlackholed = "the connection delivers no data, although the node res
 // although new connections reach the node. This happens when a firewall restarts or this machine's
 // address changes.
 func (u *upstream) isBlackholed(since time.Time) bool {
-	return tcpRetransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second))
+	return sys.Retransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second))
 }
 
 // isIdle reports whether no session uses the upstream.
@@ -112,7 +113,7 @@ func (l *upstreamIO) checkExclusive(u *upstream) {
 		l.watchExclusive(u)
 	case u.isBlackholed(since):
 		l.replies.onUpstreamLost(u, reasonBlackholed)
-	case tcpRetransmits(u.fd) > 0:
+	case sys.Retransmits(u.fd) > 0:
 		l.watchExclusive(u)
 		l.probeIfSilent(u)
 	case l.now.Sub(u.session.lastSend.at) < deliveryTimeout:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/proxy/internal/sys"
 )
 
 // totalOutputBytes returns the output that all loops buffer for clients that do not read.
@@ -25,7 +26,7 @@ func (env *testEnv) outputBytesFor(c *client) (n int) {
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
-				if peerAddress(s.fd).String() == c.nc.LocalAddr().String() {
+				if sys.PeerAddress(s.fd).String() == c.nc.LocalAddr().String() {
 					n = s.out.size()
 				}
 			}

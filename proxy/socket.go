@@ -3,18 +3,20 @@ package proxy
 import (
 	"bytes"
 	"syscall"
+
+	"holdfast/proxy/internal/sys"
 )
 
 // readFrom reads from a peer, decrypting if it uses TLS. full reports that more data may be
 // available for which no event will arrive. At EOF, both n and errno are 0.
 func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if t == nil {
-		n, errno = rawRead(fd, buf)
+		n, errno = sys.Read(fd, buf)
 		return n, n == len(buf), errno
 	}
 	readSize := min(len(l.tlsBuf), len(buf)-maxTLSBuffered)
 	for t.readState == tlsOpen {
-		got, errno := rawRead(fd, l.tlsBuf[:readSize])
+		got, errno := sys.Read(fd, l.tlsBuf[:readSize])
 		if errno != 0 {
 			return 0, false, errno
 		}
@@ -42,18 +44,18 @@ func (l *loop) readFrom(fd int, t *tlsConn, buf []byte) (n int, full bool, errno
 func (l *loop) writeTo(u *upstream, b []byte) (n int, full bool, errno syscall.Errno) {
 	if u.tls == nil {
 		if len(b) > 0 {
-			n, errno = rawWrite(u.fd, b)
+			n, errno = sys.Write(u.fd, b)
 		}
 		return n, n < len(b), errno
 	}
 	if len(u.unsentRecord) == 0 {
-		if !writable(u.fd) {
+		if !sys.Writable(u.fd) {
 			return 0, true, 0
 		}
 		n = min(len(b), maxTLSRecordSize)
 		u.unsentRecord = l.encrypt(u.tls, b[:n])
 	}
-	written, errno := rawWrite(u.fd, u.unsentRecord)
+	written, errno := sys.Write(u.fd, u.unsentRecord)
 	if errno != 0 && errno != syscall.EAGAIN {
 		u.unsentRecord = nil
 		return 0, true, errno

@@ -2,10 +2,8 @@ package proxy
 
 import (
 	"maps"
-	"math"
 	"slices"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"holdfast/config"
@@ -166,15 +164,6 @@ func (p *Proxy) bounds() []Bound {
 		l.publishStats()
 	}
 	return []Bound{p.fds.clientBound(), p.fds.fdBound(), waiting, unread, sessions}
-}
-
-// rlimitNoFile returns the open file limit, or 0 if it is unknown.
-func rlimitNoFile() int64 {
-	var limit syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
-		return 0
-	}
-	return int64(min(limit.Cur, math.MaxInt64))
 }
 
 // ListenerStats describes one listener.

@@ -30,9 +30,8 @@ func parseSourceFiles(t *testing.T) map[string]*ast.File {
 // reads, and holdfast's own ack requests.
 func TestOnlySubmitWritesCommandsToNodes(t *testing.T) {
 	writers := map[string][]string{
-		"writeTo":  {"sendAckRequest", "submit", "write"},
-		"rawWrite": {"admit", "sendCloseNotify", "write", "writeClient", "writeTo"}, // close_notify and writes to clients
-		"Write":    {"encrypt"},                                                     // writes to an in-memory TLS buffer
+		"writeTo": {"sendAckRequest", "submit", "write"},
+		"Write":   {"admit", "encrypt", "sendCloseNotify", "write", "writeClient", "writeTo"}, // to clients, close_notify, and to an in-memory TLS buffer
 	}
 	callers := map[string][]string{}
 	for _, file := range parseSourceFiles(t) {

@@ -7,6 +7,8 @@ import (
 	"net"
 	"os"
 	"time"
+
+	"holdfast/proxy/internal/sys"
 )
 
 // tlsConn is a TLS connection owned by a loop. crypto/tls operates on two in-memory buffers and
@@ -160,7 +162,7 @@ const maxTLSRecordSize = 16 << 10
 func (t *tlsConn) sendCloseNotify(fd int) {
 	t.conn.CloseWrite()
 	if len(t.transport.out) > 0 { // only the first call sends the alert
-		rawWrite(fd, t.transport.out)
+		sys.Write(fd, t.transport.out)
 		t.transport.out = nil
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -191,16 +192,16 @@ func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
 		l.placement.onSpareEvent(u, ev)
 		return
 	}
-	if ev&evWrite != 0 && u.writeBlocked {
+	if ev&sys.EventWrite != 0 && u.writeBlocked {
 		if u.writeBlocked = false; u.shared != nil {
 			l.unpark(u)
 		} else if l.flush(u.session); !u.writeBlocked {
 			l.scheduleRead(u.session)
 		}
 	}
-	if ev&evRead != 0 {
+	if ev&sys.EventRead != 0 {
 		u.readPending = true
-		if ev&evPeerClosed != 0 {
+		if ev&sys.EventPeerClosed != 0 {
 			u.nodeClosed = true
 		}
 		l.readUpstream(u)
@@ -292,12 +293,12 @@ func (l *upstreamIO) readQueued() {
 // closeUpstream closes an upstream. After a normal close, the local port stays in TIME_WAIT for a
 // minute, so 500 clients per second with exclusive upstreams would exhaust all ports. The
 // connection is therefore reset if all commands are answered. It is also reset if data is
-// unacknowledged; see resetOnClose.
+// unacknowledged; see sys.ResetOnClose.
 func (l *upstreamIO) closeUpstream(u *upstream) {
 	u.endLease()
 	u.in, u.unsentRecord, u.tls = l.buffers.put(u.in), nil, nil
-	if allAnswered := u.shared == nil && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || unackedBytes(u.fd) > 0 {
-		resetOnClose(u.fd)
+	if allAnswered := u.shared == nil && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || sys.UnackedBytes(u.fd) > 0 {
+		sys.ResetOnClose(u.fd)
 	}
 	l.closeAndUnregisterFD(u.fd)
 	l.proxy.upstreams.Add(-1)
@@ -415,7 +416,7 @@ func (u *upstream) closeWrite() {
 	if u.tls != nil && len(u.unsentRecord) == 0 {
 		u.tls.sendCloseNotify(u.fd)
 	}
-	shutdownWrite(u.fd)
+	sys.ShutdownWrite(u.fd)
 }
 
 // A tunnel forwards bytes without parsing them, for end-to-end TLS and for protocols other than

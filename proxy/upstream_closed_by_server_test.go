@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -162,7 +163,7 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 		<-killed
 		for _, slot := range l.slots {
 			if slot.session != nil {
-				l.requests.onClientEvent(slot.session, evRead&^evPeerClosed)
+				l.requests.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
 			}
 		}
 	})

@@ -7,6 +7,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
 
@@ -324,7 +325,7 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 		reason = errno.Error()
 	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
 		// The node's FIN acknowledges everything that it received, so the rest never arrived.
-		u.session.pending.markUnsent(unackedBytes(u.fd))
+		u.session.pending.markUnsent(sys.UnackedBytes(u.fd))
 	}
 	closedByNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
 	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {

@@ -7,9 +7,6 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
-	"unsafe"
-
-	"golang.org/x/sys/unix"
 )
 
 // After the process has been starved of CPU, its View may be out of date. An event loop that writes
@@ -87,15 +84,6 @@ func (e *eventConn) Read(b []byte) (int, error) {
 func (e *eventConn) hasPending() bool {
 	_ = e.raw.Control(e.peek) // fails only on a closed connection, which the reader notices
 	return e.pending.Load()
-}
-
-// isReadable reports whether a read would return immediately. It uses RawSyscall because writers
-// call it 200 times a second, and each system call that the scheduler knows about keeps the
-// runtime's sysmon thread awake for a millisecond, which costs about 5% of total CPU.
-func isReadable(fd uintptr) bool {
-	var b [1]byte
-	_, _, errno := syscall.RawSyscall6(syscall.SYS_RECVFROM, fd, uintptr(unsafe.Pointer(&b[0])), 1, unix.MSG_PEEK|unix.MSG_DONTWAIT, 0, 0)
-	return errno != syscall.EAGAIN
 }
 
 // hasPendingEvents reports whether any Sentinel has sent data that the Views do not reflect yet.
