@@ -115,7 +115,11 @@ func (env *testEnv) start(cfg *config.Config) {
 	env.proxy, env.cfg = p, cfg
 	p.Inherit(env.inheritedSockets)
 	if _, isBenchmark := t.(*testing.B); !isBenchmark {
-		p.afterRound = env.checkSessionInvariants
+		p.afterRound = func(l *loop) {
+			if err := l.check(); err != nil {
+				t.Error(err)
+			}
+		}
 	}
 	groupCtx, stopGroup := context.WithCancel(context.Background())
 	proxyCtx, stopProxy := context.WithCancel(context.Background())

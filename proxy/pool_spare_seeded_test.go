@@ -117,22 +117,6 @@ func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 	})
 }
 
-// checkSessionInvariants fails the test if a session's upstream lacks its connection state, or if
-// its command counters disagree with its pending queue.
-func (env *testEnv) checkSessionInvariants(l *loop) {
-	for s := range l.allSessions() {
-		if outstanding := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && (s.pending == nil && outstanding != 0 || s.pending != nil && outstanding != uint32(s.pending.numClientCommands())) {
-			env.t.Errorf("%d of %d commands are outstanding, but the pending queue is %+v", outstanding, s.stats.commands, s.pending)
-		}
-		if s.upstream == nil || !s.upstream.usable() || s.hasPlainState() {
-			continue
-		}
-		if s.upstream.shared != nil || s.upstream.stateVersion != s.state.Version() {
-			env.t.Errorf("a session's upstream lacks its state %+v", s.state)
-		}
-	}
-}
-
 // TestLostUpstreamRestoresStateOrClosesClient kills the upstream of a session, for each kind of
 // state. Either the next upstream has the same state, or the client is closed.
 func TestLostUpstreamRestoresStateOrClosesClient(t *testing.T) {

@@ -57,7 +57,9 @@ type Proxy struct {
 	acceptCtx    context.Context // canceled to stop accepting clients
 	cancelAccept context.CancelFunc
 
-	afterRound func(*loop) // called after each round; only tests set it, to check invariants
+	// Only tests and the simulator set these.
+	afterRound  func(*loop)
+	beforeClose func(*session, closeReason)
 }
 
 // viewSource publishes which node serves the clients of a master. It is the master's Tracker, or a

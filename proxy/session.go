@@ -178,6 +178,9 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 	if s.phase == phaseClosed {
 		return
 	}
+	if l.proxy.beforeClose != nil {
+		l.proxy.beforeClose(s, reason)
+	}
 	s.backend.counters.addClosed(reason)
 	s.setPin(command.PinNone)
 	l.replies.detach(s)
