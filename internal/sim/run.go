@@ -27,9 +27,23 @@ type Violation struct {
 
 // Run simulates one seed. If trace is not nil, it receives every event as it happens.
 func Run(t *testing.T, seed uint64, trace io.Writer) Result {
-	simnet.Run(t, simnet.Options{Seed: seed, Trace: trace}, func(n *simnet.Net) {
-		n.Logf("world", "seed %d", seed)
-		n.Sleep(time.Second)
+	return simulate(t, chooseSettings(seed), trace, func(w *world) {
+		w.startClients()
+		w.injectFaults()
+		w.checkProgress()
 	})
-	return Result{Seed: seed, Counts: map[string]int{"failovers": 4}}
+}
+
+// simulate starts a world, calls body, and stops the world.
+func simulate(t *testing.T, s settings, trace io.Writer, body func(*world)) Result {
+	var w *world
+	s.network.Trace = trace
+	simnet.Run(t, s.network, func(n *simnet.Net) {
+		w = newWorld(n, s)
+		body(w)
+		w.checkCounters()
+		w.shutDown()
+		w.checkHistory()
+	})
+	return w.result
 }

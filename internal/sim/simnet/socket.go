@@ -150,6 +150,9 @@ func (s *Socket) Reset() {
 // Blackhole drops all further packets of this connection, like a firewall that has lost its state.
 func (s *Socket) Blackhole() { s.blackholed, s.peer.blackholed = true, true }
 
+// Break makes the connection fail at this end, as when its keepalives time out.
+func (s *Socket) Break() { s.fail(syscall.ETIMEDOUT) }
+
 func (s *Socket) takeError(otherwise syscall.Errno) syscall.Errno {
 	if err := s.err; err != 0 {
 		s.err = 0

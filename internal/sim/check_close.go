@@ -1,0 +1,76 @@
+//go:build sim
+
+package sim
+
+import (
+	"slices"
+
+	"holdfast/config"
+)
+
+// checkClose checks that holdfast has a documented reason to close a client.
+func (w *world) checkClose(c *client, reason string) {
+	c.closeReason = reason
+	w.count("closes " + reason)
+	w.net.Logf(c.name, "is closed by holdfast: %s", reason)
+	if !c.closed && !w.closeIsAllowed(c, reason) {
+		w.violate("close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
+	}
+}
+
+// closeIsAllowed applies the tables of "Closed connections" in docs/promises.md.
+func (w *world) closeIsAllowed(c *client, reason string) bool {
+	since := w.net.Now() - recoveryTime
+	if len(c.pending) > 0 {
+		since = min(since, c.busySince)
+	}
+	because := func(causes cause) bool { return w.disturbed(causes, since) }
+	anyPending := func(matches func(*command) bool) bool { return slices.ContainsFunc(c.pending, matches) }
+	isLarge := func(cmd *command) bool {
+		return cmd.large || cmd.kind == kindExec && slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.large })
+	}
+	switch reason {
+	case "done":
+		return c.left || c.tunnel() && because(outage)
+	case "client":
+		return c.left
+	case "tunnel":
+		return c.tunnel() && because(outage)
+	case "half_reply":
+		return anyPending(isLarge) && because(outage|lagging)
+	case "login":
+		return c.passwordChanged()
+	case "slow":
+		return w.largeValues && c.usedLarge || c.paused && c.holdfast.current.cfg.Hold.MaxBytes < config.Size(1<<20)
+	case "maxclients":
+		return because(nodeFull)
+	case "state":
+		return c.stateRefused || because(outage) && anyPending(func(cmd *command) bool { return cmd.kind == kindState || cmd.kind == kindMulti })
+	case "server":
+		return because(connsKilled)
+	case "drain", "drain_deadline":
+		return w.shuttingDown
+	}
+	return false
+}
+
+// checkEOF checks a connection that has ended.
+func (w *world) checkEOF(c *client) {
+	if c.closeReason == "" && !w.shuttingDown {
+		w.violate("close", "%s is disconnected without a reason", c.name)
+	}
+	if len(c.in) > 0 && !slices.Contains([]string{"half_reply", "slow", "tunnel", "server", "drain_deadline"}, c.closeReason) && !c.tunnel() && !c.left {
+		w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
+	}
+	if !c.halfClosed || w.disturbed(outage, c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {
+		return
+	}
+	for _, cmd := range c.pending[:c.complete] {
+		if cmd.blocks() { // Redis drops a blocked client at EOF
+			return
+		}
+		if cmd.kind == kindWrite && cmd.tx == nil && len(cmd.runs) == 0 && !c.replicaOnly() && !c.passwordChanged() && w.minReplicas == 0 {
+			w.violate("half-close", "%v was sent before the FIN, and did not run", cmd)
+		}
+	}
+}

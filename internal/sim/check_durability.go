@@ -1,0 +1,205 @@
+//go:build sim
+
+package sim
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
+)
+
+const (
+	// harmlessLag is the most lag with which a replica catches up before its promotion.
+	harmlessLag = 15 * ms
+	// recoveryTime is how long holdfast may take to notice that replicas follow again.
+	recoveryTime = 3 * time.Second
+)
+
+// failover is what the checks know about one failover.
+type failover struct {
+	*sentinelmodel.Failover
+	w                     *world
+	electedAt, promotedAt time.Duration     // promotedAt is never until then
+	oldTerm               int               // of the old master
+	inSync                []*node           // the replicas that followed the old master at the election
+	kept                  *redismodel.Entry // the newest write that the new master had at its promotion
+	missedEvents, spoiled bool              // set when the failover ends; see sawEvents and clean
+	end                   func(time.Duration)
+}
+
+// onStage records the progress of a failover.
+func (w *world) onStage(model *sentinelmodel.Failover) {
+	now := w.net.Now()
+	i := slices.IndexFunc(w.failovers, func(f *failover) bool { return f.Failover == model })
+	if i < 0 {
+		old := model.Old.(*node)
+		f := &failover{Failover: model, w: w, electedAt: now, promotedAt: never, oldTerm: old.term, end: w.disturb(failingOver)}
+		for _, n := range w.nodes {
+			if n.follows(old) && old.IsMaster() {
+				f.inSync = append(f.inSync, n)
+			}
+		}
+		f.spoiled = slices.ContainsFunc(w.failovers, func(other *failover) bool { return other.end != nil })
+		i, w.failovers = len(w.failovers), append(w.failovers, f)
+		w.hurryClients(250 * ms)
+	}
+	switch f := w.failovers[i]; f.Stage {
+	case sentinelmodel.Promoted:
+		promoted := f.New.(*node)
+		promoted.term++
+		f.promotedAt, f.kept = now, promoted.Last()
+		w.checkPromotion(f)
+	case sentinelmodel.Switched:
+		w.count("failovers")
+		if !f.Planned {
+			w.count("failovers after a crash")
+		}
+	case sentinelmodel.Done, sentinelmodel.Aborted:
+		if f.end != nil {
+			f.missedEvents, f.spoiled = !f.sawEvents(), !f.clean()
+			f.end(100 * ms)
+			f.end = nil
+		}
+	}
+}
+
+// sawEvents reports whether every holdfast could receive the leader's events.
+func (f *failover) sawEvents() bool {
+	return !f.missedEvents && !f.w.disturbed(eventsLost|partitioned, f.electedAt)
+}
+
+// clean reports whether the failover is planned, and none of the exceptions in docs/promises.md
+// applies to it.
+func (f *failover) clean() bool {
+	return f.Planned && !f.spoiled && !f.Late && f.Stage != sentinelmodel.Aborted && f.sawEvents() &&
+		(f.New == nil || slices.Contains(f.inSync, f.New.(*node))) && !f.w.disturbed(nodeKilled|replicaFrozen|lagging|demotedByHand, f.electedAt)
+}
+
+func (w *world) lastFailoverClean() bool {
+	return len(w.failovers) == 0 || w.failovers[len(w.failovers)-1].clean()
+}
+
+// contains reports whether the history that ends in newest includes e.
+func contains(newest, e *redismodel.Entry) bool {
+	for newest != nil && newest.Index > e.Index {
+		newest = newest.Prev
+	}
+	return newest == e
+}
+
+// loses reports whether the failover replaces the master that ran a write by one that lacks it.
+func (f *failover) loses(run *execution) bool {
+	return run.Entry != nil && f.promotedAt != never && f.Old == run.node && f.oldTerm == run.term && !contains(f.kept, run.Entry)
+}
+
+// checkPromotion checks the writes that were acknowledged before a promotion.
+func (w *world) checkPromotion(f *failover) {
+	for _, cmd := range slices.Backward(w.commands) {
+		if run := cmd.answeredBy; run != nil && run.Entry != nil && run.at > f.electedAt-10*time.Second && (f.kept == nil || run.Entry.Index > f.kept.Index) {
+			w.checkKept(f, cmd)
+		}
+	}
+}
+
+// checkKept checks that a failover keeps an acknowledged write, if that is promised.
+func (w *world) checkKept(f *failover, cmd *command) {
+	run := cmd.answeredBy
+	if !f.loses(run) {
+		return
+	}
+	if f.clean() {
+		w.violate("lost-write", "%v was acknowledged, and is lost in a planned failover to %s", cmd, f.New.(*node).Host.Name)
+	}
+	if cmd.confirmed && cmd.client.listener.Acknowledge == config.AckAll && w.preferredReplica && !f.Planned && !w.disturbed(dataReset, run.at) {
+		w.expect(preferredReplicaLacks, "lost-write", "%v was confirmed by all replicas, and is lost", cmd)
+	}
+}
+
+// checkAcknowledged checks a write whose reply the client has received.
+func (w *world) checkAcknowledged(cmd *command, frame string) {
+	c, run := cmd.client, cmd.answeredBy
+	if run.Entry == nil || frame[0] == '-' { // a script's error is not an acknowledgement
+		cmd.answeredBy = nil
+		return
+	}
+	w.count("writes")
+	c.lastWrite = cmd
+	if cmd.key != "" {
+		c.seen[cmd.key] = cmd
+		if newest := c.holdfast.acked[cmd.key]; newest == nil || newest.answeredBy.sequence < run.sequence {
+			c.holdfast.acked[cmd.key] = cmd
+		}
+	}
+	if c.acknowledges() {
+		w.checkConfirmed(cmd)
+	}
+	for _, f := range w.failovers {
+		w.checkKept(f, cmd)
+	}
+}
+
+// copies returns how many nodes other than the one that ran a write have it.
+func (w *world) copies(run *execution) int {
+	return w.countNodes(func(n *node) bool { return n != run.node && n.Has(run.Entry) })
+}
+
+// historyChanged reports whether a node may have discarded writes since the given time.
+func (w *world) historyChanged(since time.Duration) bool {
+	return w.disturbed(dataReset|demotedByHand, since) || slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.promotedAt != never && f.promotedAt >= since })
+}
+
+// checkConfirmed checks that a listener with acknowledge has waited for the replicas.
+func (w *world) checkConfirmed(cmd *command) {
+	c, run := cmd.client, cmd.answeredBy
+	waited := w.net.Now() - run.at
+	isOnlyCopy := cmd.kind == kindPop || cmd.script != "" || cmd.queued() || slices.Contains(cmd.args, "GET")
+	switch {
+	case isOnlyCopy && waited >= time.Duration(c.listener.AcknowledgeTimeout)-w.network.LateBy, cmd.kind == kindPop && w.disturbed(outage, run.at):
+		return
+	case c.listener.AcknowledgeWithout == config.Continue && w.disturbed(outage, run.at-recoveryTime):
+		return
+	case c.resumedAt > run.at && w.historyChanged(run.at):
+		return
+	}
+	required := int(c.listener.Acknowledge)
+	if c.listener.Acknowledge == config.AckAll {
+		required = max(1, w.countNodes(func(n *node) bool { return n.followingSince < run.at-recoveryTime && n != run.node }))
+	}
+	if cmd.confirmed = true; w.copies(run) < required {
+		w.violate("acknowledge", "%v is acknowledged, but only %d of %d replicas have it", cmd, w.copies(run), required)
+	}
+}
+
+// checkUnconfirmed checks that replicas were to blame for a write that timed out unconfirmed.
+func (w *world) checkUnconfirmed(cmd *command, frame string) {
+	if len(cmd.runs) == 0 || !strings.Contains(frame, "not enough replicas confirmed") {
+		return
+	}
+	run, timeout := cmd.runs[0], time.Duration(cmd.client.listener.AcknowledgeTimeout)
+	var lag time.Duration
+	for _, n := range w.nodes {
+		lag = max(lag, n.lag)
+	}
+	switch {
+	case run.node == w.master() && w.countNodes(func(n *node) bool { return n.silentSince < run.at-5*time.Second-timeout }) == len(w.nodes) && !w.historyChanged(run.at-7*time.Second):
+		w.expect(silentReplicaCounts, "acknowledge", "%v was executed, although no replica has responded for over five seconds", cmd)
+	case w.disturbed(outage, run.at-timeout) || lag == 0 || timeout < 2*lag+300*ms:
+	case 2*lag > 90*ms:
+		w.expect(distantReplicaIsIgnored, "acknowledge", "%v is not confirmed within %v by a replica that lags by %v", cmd, timeout, lag)
+	}
+}
+
+// checkWaitReply checks that as many replicas as WAIT reports have the client's last write.
+func (w *world) checkWaitReply(cmd *command, reported int) {
+	last := cmd.client.lastWrite
+	if last == nil || w.historyChanged(cmd.issuedAt) {
+		return
+	}
+	if have := w.copies(last.answeredBy); have < reported && last.id == cmd.id-1 {
+		w.violate("wait", "%v returns %d, but only %d replicas have %v", cmd, reported, have, last)
+	}
+}

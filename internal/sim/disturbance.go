@@ -1,0 +1,83 @@
+//go:build sim
+
+package sim
+
+import (
+	"math"
+	"math/bits"
+	"time"
+
+	"holdfast/internal/sim/simnet"
+)
+
+// never is a time after the end of every simulation.
+const never time.Duration = math.MaxInt64 / 2
+
+// cause is a set of conditions under which the documentation allows an error, a delay or a loss.
+type cause uint32
+
+const (
+	failingOver     cause = 1 << iota // from the election until the other replicas are reconfigured
+	unsettled                         // a Sentinel or a node is not in its final state
+	nodeKilled                        // a node is down
+	dataReset                         // a node restarted without all of its data
+	masterFrozen                      // the node was master when it was frozen
+	replicaFrozen                     // the node was a replica
+	partitioned                       // packets are lost
+	eventsLost                        // a Sentinel is down, closed its connections or is slow
+	connsKilled                       // a node closed connections
+	lagging                           // a replica applies writes late
+	writesPaused                      // CLIENT PAUSE WRITE, or a slow script
+	stalled                           // holdfast is short of CPU
+	reloading                         // two processes share the clients
+	passwordChanged                   // of a client's user, or of holdfast's
+	demotedByHand                     // REPLICAOF on the master
+	nodeFull                          // maxclients is reached
+
+	numCauses = iota
+
+	// nodeSilent is when a command may stay unanswered at a node.
+	nodeSilent = masterFrozen | replicaFrozen | partitioned | writesPaused
+	// connLost is when a connection to a node may break or be abandoned.
+	connLost = nodeKilled | nodeSilent | connsKilled | demotedByHand | nodeFull
+	// outage is when holdfast may have no master.
+	outage = connLost | failingOver | unsettled | passwordChanged | stalled
+)
+
+// disturbances records when each cause last applied.
+type disturbances struct {
+	net     *simnet.Net
+	active  [numCauses]int
+	endedAt [numCauses]time.Duration // may be in the future; 0 if the cause has never applied
+}
+
+// disturb records that one cause applies from now on, until a while after end is called.
+func (d *disturbances) disturb(c cause) (end func(after time.Duration)) {
+	i := bits.TrailingZeros32(uint32(c))
+	d.active[i]++
+	return func(after time.Duration) {
+		d.active[i]--
+		d.endedAt[i] = max(d.endedAt[i], d.net.Now()+after)
+	}
+}
+
+// lastDisturbed returns the last time at which one of the causes applied, or 0. It may be in the
+// future.
+func (d *disturbances) lastDisturbed(c cause) (at time.Duration) {
+	for i := range numCauses {
+		switch {
+		case c&(1<<i) == 0:
+		case d.active[i] > 0:
+			return never
+		default:
+			at = max(at, d.endedAt[i])
+		}
+	}
+	return at
+}
+
+// disturbed reports whether one of the causes has applied since the given time.
+func (d *disturbances) disturbed(c cause, since time.Duration) bool {
+	at := d.lastDisturbed(c)
+	return at > 0 && at >= since
+}

@@ -1,0 +1,187 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"holdfast/config"
+	"holdfast/internal/sim/simnet"
+	"holdfast/proxy"
+	"holdfast/sentinel"
+)
+
+// holdfast is a machine that runs holdfast.
+type holdfast struct {
+	host      *simnet.Host
+	current   *process   // accepts the clients
+	processes []*process // all that have not exited
+	started   int
+	reloading bool
+	scripts   map[string]bool     // bodies that have run through it
+	acked     map[string]*command // by database and key: the newest write that it has acknowledged
+}
+
+// process is the real proxy and tracker, started as cmd/holdfast does.
+type process struct {
+	w     *world
+	owner *holdfast
+	name  string
+	sim   *simnet.Process
+	cfg   *config.Config
+	group *sentinel.Group
+	proxy *proxy.Proxy
+
+	ctx     context.Context // of the tracker, which outlives the drain
+	cancel  context.CancelFunc
+	drain   context.CancelFunc
+	drained chan struct{}
+	running sync.WaitGroup
+
+	serving   bool
+	changedAt time.Duration // when the View last changed
+}
+
+func (w *world) newHoldfast(host *simnet.Host) *holdfast {
+	h := &holdfast{host: host, scripts: map[string]bool{}, acked: map[string]*command{}}
+	h.current = w.newProcess(h, w.loops)
+	w.net.Go(func() {
+		h.current.create()
+		h.current.startTracker()
+		h.current.startProxy()
+	})
+	w.net.Sleep(ms)
+	return h
+}
+
+func (w *world) newProcess(h *holdfast, loops int) *process {
+	var sentinels []string
+	for _, s := range w.sentinels {
+		sentinels = append(sentinels, s.Addr())
+	}
+	text := w.yaml(h.host, sentinels, w.passwords[holdfastUser], loops)
+	cfg, err := config.Parse([]byte(text), func(string) string { return "" })
+	if err != nil {
+		panic(fmt.Sprintf("%v in:\n%s", err, text))
+	}
+	if len(w.holdfasts) == 0 {
+		for line := range strings.SplitSeq(text, "\n") {
+			w.net.Logf("config", "%s", line)
+		}
+	}
+	h.started++
+	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, drained: make(chan struct{})}
+	p.sim = h.host.NewProcess(p.name)
+	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.onLoopWrite(p, s, b) }
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	h.processes = append(h.processes, p)
+	return p
+}
+
+// Write adds a line of the process's log to the trace.
+func (p *process) Write(line []byte) (int, error) {
+	p.w.net.Logf(p.name, "%s", strings.TrimSpace(string(line)))
+	return len(line), nil
+}
+
+// The methods create, startTracker, startProxy and stop must be called by a goroutine.
+
+func (p *process) create() {
+	w, log := p.w, zerolog.Nop()
+	if w.net.Tracing() {
+		log = zerolog.New(zerolog.ConsoleWriter{Out: p, NoColor: true, PartsExclude: []string{zerolog.TimestampFieldName}, FieldsExclude: []string{"why", "master"}})
+	}
+	p.group = sentinel.NewSimulated(p.cfg, log, p.sim)
+	p.sim.Own(func() {
+		var err error
+		if p.proxy, err = proxy.New(p.cfg, p.group, log); err != nil {
+			panic(err)
+		}
+	})
+	p.proxy.Observe(
+		func(err error) { w.net.Do(func() { w.violate("loop-invariant", "%s: %v", p.name, err) }) },
+		func(addr netip.AddrPort, reason string) {
+			w.net.Do(func() { w.checkClose(w.clients[addr.String()], reason) })
+		})
+}
+
+func (p *process) startTracker() {
+	p.running.Go(func() { p.group.Run(p.ctx) })
+	p.running.Go(func() {
+		for p.ctx.Err() == nil {
+			v := p.view()
+			p.w.net.Do(func() {
+				p.serving, p.changedAt = v.Serving(), p.w.net.Now()
+				p.w.net.Logf(p.name, "View %d: %v %s", v.Seq, v.State, v.Master)
+			})
+			select {
+			case <-v.Superseded():
+			case <-p.ctx.Done():
+			}
+		}
+	})
+}
+
+func (p *process) startProxy() {
+	var ctx context.Context
+	ctx, p.drain = context.WithCancel(context.Background())
+	p.running.Go(func() {
+		p.proxy.Run(ctx)
+		close(p.drained)
+	})
+}
+
+// stop drains the proxy and waits until the process has exited.
+func (p *process) stop() {
+	p.drain()
+	<-p.drained
+	p.cancel()
+	p.running.Wait()
+	p.w.net.Do(func() {
+		p.owner.processes = slices.DeleteFunc(p.owner.processes, func(other *process) bool { return other == p })
+	})
+}
+
+func (p *process) view() *sentinel.View { return p.group.Tracker(masterName).View() }
+
+func (w *world) allServing() bool {
+	return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return !h.current.serving })
+}
+
+// lastChange returns when the View of one of h's processes last changed.
+func (h *holdfast) lastChange() (at time.Duration) {
+	for _, p := range h.processes {
+		at = max(at, p.changedAt)
+	}
+	return at
+}
+
+func (h *holdfast) anyProcess(serving bool) bool {
+	return slices.ContainsFunc(h.processes, func(p *process) bool { return p.serving == serving })
+}
+
+// shutDown stops all holdfasts, and checks that they leave nothing behind.
+func (w *world) shutDown() {
+	w.winding, w.shuttingDown = true, true
+	w.net.Await(time.Minute, func() bool { return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return h.reloading }) })
+	for _, h := range w.holdfasts {
+		w.net.Go(h.current.stop)
+	}
+	if !w.net.Await(time.Minute, func() bool {
+		return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return len(h.processes) > 0 })
+	}) {
+		w.violate("shutdown", "holdfast has not exited a minute after the signal")
+		panic("holdfast does not exit") // its goroutines would keep the simulation running for ever
+	}
+	if n := w.net.OpenDescriptors(); n > 0 {
+		w.violate("shutdown", "%d descriptors are still open", n)
+	}
+}

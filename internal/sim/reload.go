@@ -1,0 +1,122 @@
+//go:build sim
+
+package sim
+
+import (
+	"context"
+	"time"
+
+	"holdfast/internal/sim/simnet"
+	"holdfast/proxy"
+	"holdfast/sentinel"
+)
+
+// The steps of a reload are those of cmd/holdfast, without its protocol between the two processes.
+
+const (
+	verifyTimeout   = 5 * time.Second
+	transferLatency = 200 * time.Microsecond
+)
+
+// reload replaces h's process by a new one, unless a reload is already starting.
+func (w *world) reload(h *holdfast, loops int) bool {
+	if h.reloading {
+		return false
+	}
+	h.reloading = true
+	old, successor, end := h.current, w.newProcess(h, loops), w.disturb(reloading)
+	w.net.Logf(old.name, "reload: starting %s with %d loops", successor.name, loops)
+	w.net.Go(func() {
+		ok := successor.takeOver(old)
+		w.net.Do(func() {
+			if h.reloading = false; ok {
+				h.current = successor
+				w.count("reloads")
+			}
+			end(2 * time.Second)
+		})
+		if !ok {
+			successor.stop()
+			return
+		}
+		old.proxy.StopAccepting()
+		old.handOverClients()
+		old.stop()
+	})
+	return true
+}
+
+// takeOver starts p as the successor of old, and reports whether it may serve.
+func (p *process) takeOver(old *process) bool {
+	before := old.group.Stats().Masters[0]
+	p.create()
+	p.proxy.InheritScripts(old.proxy.Scripts())
+	p.proxy.InheritServerInfos(old.proxy.ServerInfos())
+	p.proxy.InheritCursors(old.proxy.Cursors())
+	p.group.Inherit(old.group.Choices())
+	p.group.InheritLineages(old.group.Lineages())
+	p.startTracker()
+	mayLackMaster := !before.View.Serving()
+	ready := func() bool {
+		m := p.group.Stats().Masters[0]
+		return m.View.Serving() && !m.LoginRefused || mayLackMaster && !isFailingOver(before) && !isFailingOver(m) && m.LastProbe != ""
+	}
+	for start := time.Now(); !ready() && time.Since(start) < verifyTimeout; {
+		time.Sleep(10 * ms)
+	}
+	ok := ready() || mayLackMaster
+	if !ok {
+		p.proxy.StopAccepting()
+	}
+	p.startProxy()
+	p.proxy.Ready(p.ctx)
+	return ok
+}
+
+func isFailingOver(m sentinel.MasterStats) bool {
+	return m.View.State == sentinel.Fenced && m.CutOff == ""
+}
+
+// handOverClients returns when p has no clients left, or the simulation ends.
+func (p *process) handOverClients() {
+	for done := false; !done; time.Sleep(100 * ms) {
+		ctx, cancel := context.WithTimeout(p.ctx, time.Second)
+		p.proxy.HandOver(ctx, p.transfer)
+		cancel()
+		remaining := p.proxy.Stats().Clients
+		p.w.net.Do(func() { done = remaining == 0 || p.w.shuttingDown })
+	}
+}
+
+// transfer passes clients to the newest process.
+func (p *process) transfer(clients []proxy.Client) (accepted []bool) {
+	time.Sleep(transferLatency)
+	var to *process
+	p.w.net.Do(func() {
+		if !p.w.shuttingDown {
+			to = p.owner.current
+			p.w.result.Counts["clients handed over"] += len(clients)
+		}
+	})
+	if to == nil {
+		return nil
+	}
+	for _, c := range clients {
+		received := proxy.Client{Form: c.Form}
+		for _, fd := range c.Files {
+			received.Files = append(received.Files, simnet.Dup(fd))
+		}
+		resume, err := to.proxy.Accept(received)
+		if err == nil {
+			err = resume()
+		}
+		if accepted = append(accepted, err == nil); err != nil {
+			p.w.net.Do(func() { p.w.violate("handover", "%s refuses a client of %s: %v", to.name, p.name, err) })
+			for _, fd := range received.Files {
+				simnet.Close(fd)
+			}
+		}
+	}
+	time.Sleep(transferLatency)
+	return accepted
+}

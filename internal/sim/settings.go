@@ -1,0 +1,133 @@
+//go:build sim
+
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/sim/simnet"
+)
+
+const (
+	ms         = time.Millisecond
+	masterName = "m"
+	firstPort  = 7000 // of holdfast's listeners
+)
+
+// settings is everything that a seed chooses before the start.
+type settings struct {
+	network  simnet.Options
+	redis    redismodel.Options
+	sentinel sentinelmodel.Options
+
+	nodes, sentinels, holdfasts, clients int
+
+	logins           bool // the nodes require a login
+	minReplicas      int  // min-replicas-to-write
+	serveStaleData   bool
+	preferredReplica bool // the last node has a better replica-priority
+	largeValues      bool
+
+	loops     int
+	sections  []string // of holdfast's configuration, as YAML
+	listeners []string // keys of each listener, as YAML
+
+	faults   []fault
+	duration time.Duration // how long faults are injected
+	faultGap time.Duration // the longest time between two faults
+}
+
+func chooseSettings(seed uint64) settings {
+	r := simnet.NewRand(seed, "settings")
+	s := settings{
+		network: simnet.Options{Seed: seed, Latency: simnet.Pick(r, 50*time.Microsecond, 300*time.Microsecond, ms), SplitOneIn: simnet.Pick(r, 0, 3, 10),
+			LoopBuffer: simnet.Pick(r, 64, 512, 16<<10, 0, 0), LateOneIn: simnet.Pick(r, 0, 30, 300), LateBy: 2 * ms},
+		redis: redismodel.Options{SyncDelay: simnet.Pick(r, 0, 100*ms, 600*ms), LoadTime: simnet.Pick(r, ms, 50*ms, 400*ms)},
+		sentinel: sentinelmodel.Options{Name: masterName, DownAfter: simnet.Pick(r, 500*ms, time.Second, 3*time.Second), FailoverTimeout: simnet.Pick(r, 2*time.Second, 4*time.Second),
+			Period: simnet.Pick(r, 200*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 300*ms, 300*ms, 2*time.Second)},
+		nodes: simnet.Pick(r, 2, 3, 3), sentinels: simnet.Pick(r, 1, 3, 3), holdfasts: simnet.Pick(r, 1, 1, 2), clients: 3 + r.IntN(8),
+		logins: r.OneIn(3), serveStaleData: !r.OneIn(4), preferredReplica: r.OneIn(8),
+		loops:    simnet.Pick(r, 1, 1, 2),
+		duration: r.Between(8*time.Second, 20*time.Second), faultGap: simnet.Pick(r, 500*ms, 1500*ms, 1500*ms, 4*time.Second),
+	}
+	s.sentinel.Quorum = s.sentinels/2 + 1
+	s.largeValues = r.OneIn(2) && (s.network.LoopBuffer == 0 || s.network.LoopBuffer > 1<<10) // small buffers would take too many steps
+	if r.OneIn(8) {
+		s.minReplicas = 1
+	}
+	s.sections = []string{
+		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", simnet.Pick(r, "0", "150ms", "700ms", "2s", "2s", "auto", "auto"), simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
+		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s}",
+			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s")),
+		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", simnet.Pick(r, "4KiB", "1MiB"), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
+	}
+	for i := range 1 + r.IntN(3) {
+		s.listeners = append(s.listeners, s.chooseListener(r, i == 0))
+	}
+	s.faults = chooseFaults(r)
+	return s
+}
+
+func (s *settings) chooseListener(r *simnet.Rand, mustWrite bool) string {
+	if r.OneIn(12) {
+		return "mode: tunnel"
+	}
+	mode := simnet.Pick(r, config.Shared, config.Shared, config.Dedicated)
+	keys := []string{"mode: " + string(mode)}
+	add := func(oneIn int, choices ...string) bool {
+		chosen := r.OneIn(oneIn)
+		if chosen {
+			keys = append(keys, simnet.Pick(r, choices...))
+		}
+		return chosen
+	}
+	if s.logins {
+		add(2, "trust: true", "password: "+listenerPassword)
+	}
+	add(6, "max_wait: 0", "max_wait: 400ms", "max_wait: 5s")
+	if !mustWrite && add(6, "role: replica", "role: replica, consistency: eventual") {
+		return strings.Join(keys, ", ")
+	}
+	if mode == config.Shared {
+		add(3, "reads: replicas", "reads: replicas", "reads: replicas", "reads: replicas, consistency: eventual")
+	}
+	if add(3, "acknowledge: 1", "acknowledge: 1", "acknowledge: all") {
+		add(2, "acknowledge_timeout: 200ms", "acknowledge_timeout: 2s")
+		add(3, "acknowledge_without: continue")
+	}
+	add(12, "max_unreplicated: 500ms")
+	return strings.Join(keys, ", ")
+}
+
+// yaml returns the configuration of a holdfast process.
+func (s *settings) yaml(host *simnet.Host, sentinels []string, password string, loops int) string {
+	lines := []string{fmt.Sprintf("sentinel: {addresses: [%s]}", strings.Join(sentinels, ", "))}
+	if s.logins {
+		lines = append(lines, fmt.Sprintf("redis: {username: %s, password: %s}", holdfastUser, password))
+	}
+	lines = append(append(lines, s.sections...), "listeners:")
+	for i, keys := range s.listeners {
+		lines = append(lines, fmt.Sprintf("  - {address: %s, master: %s, %s}", host.Addr(uint16(firstPort+i)), masterName, keys))
+	}
+	return strings.ReplaceAll(strings.Join(lines, "\n"), "${LOOPS}", fmt.Sprint(loops))
+}
+
+// trace describes the settings that are not part of holdfast's configuration.
+func (s *settings) trace(n *simnet.Net) {
+	net, sen := s.network, s.sentinel
+	var faults []string
+	for _, f := range s.faults {
+		faults = append(faults, f.name)
+	}
+	n.Logf("config", "seed %d: %d nodes, %d Sentinels, %d holdfasts, %d clients", net.Seed, s.nodes, s.sentinels, s.holdfasts, s.clients)
+	n.Logf("config", "network: latency %v, one write in %d is split, buffers %d, one system call in %d is late", net.Latency, net.SplitOneIn, net.LoopBuffer, net.LateOneIn)
+	n.Logf("config", "Redis: sync delay %v, load time %v, min-replicas-to-write %d, replica-serve-stale-data %t, unequal priorities %t",
+		s.redis.SyncDelay, s.redis.LoadTime, s.minReplicas, s.serveStaleData, s.preferredReplica)
+	n.Logf("config", "Sentinel: down-after %v, failover-timeout %v, period %v, hello delay %v, converts after %v", sen.DownAfter, sen.FailoverTimeout, sen.Period, sen.HelloDelay, sen.ConvertAfter)
+	n.Logf("config", "faults: %s", strings.Join(faults, ", "))
+}

@@ -1,0 +1,224 @@
+//go:build sim
+
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast/internal/respclient"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/sim/simnet"
+)
+
+const (
+	holdfastUser     = "holdfast"
+	listenerPassword = "listener-password"
+	redisPort        = 6379
+)
+
+var clientUsers = []string{"default", "alice", "bob"}
+
+// world is one simulation: the models, the holdfast processes, and the records of the checks.
+type world struct {
+	settings
+	net    *simnet.Net
+	rand   *simnet.Rand
+	result Result
+
+	nodes     []*node
+	cluster   *sentinelmodel.Cluster
+	sentinels []*sentinelmodel.Sentinel
+	holdfasts []*holdfast
+	apps      *simnet.Host // where the clients run
+	passwords map[string]string
+
+	applications []*application
+	clients      map[string]*client // by local address
+	commands     []*command         // by id
+	scanners     map[*simnet.Socket]*tokenScanner
+	executions   int
+	failovers    []*failover
+
+	disturbances
+	minority     minority
+	busyUntil    time.Duration // clients hardly pause until then
+	winding      bool          // no more faults begin, and clients finish their work
+	idle         bool          // the clients have finished
+	shuttingDown bool
+}
+
+// node is a Redis node with what the checks know about it.
+type node struct {
+	*redismodel.Node
+	term           int           // how often it has been promoted or restarted
+	lag            time.Duration // as a replica
+	faulty         bool          // a fault of this node is in progress
+	followingSince time.Duration // since when it has been receiving its master's writes; never if it is not
+	silentSince    time.Duration // the reverse
+}
+
+func newWorld(n *simnet.Net, s settings) *world {
+	w := &world{settings: s, net: n, rand: n.Rand("world"), result: Result{Seed: s.network.Seed, Counts: map[string]int{"failovers": 0, "replies": 0}},
+		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}, scanners: map[*simnet.Socket]*tokenScanner{}}
+	w.disturbances.net = n
+	n.OnMisuse = func(text string) { w.violate("system-calls", "%s", text) }
+	s.trace(n)
+	w.startNodes()
+	w.startSentinels()
+	for i := range s.holdfasts {
+		w.holdfasts = append(w.holdfasts, w.newHoldfast(n.AddHost(fmt.Sprint("holdfast", i+1), fmt.Sprint("10.0.3.", i+1))))
+	}
+	if !n.Await(10*time.Second, w.allServing) {
+		w.violate("progress", "holdfast does not serve a healthy cluster")
+	}
+	w.watch()
+	return w
+}
+
+func (w *world) startNodes() {
+	opts := w.redis
+	opts.OnExecute = w.onExecute
+	cluster := redismodel.NewCluster(w.net, opts)
+	for i := range w.settings.nodes {
+		n := &node{Node: cluster.AddNode(w.net.AddHost(fmt.Sprint("redis", i+1), fmt.Sprint("10.0.1.", i+1))), followingSince: never}
+		w.nodes = append(w.nodes, n)
+		if i > 0 {
+			n.ReplicaOf(w.nodes[0].Addr())
+		}
+	}
+	fill := respclient.Request("SELECT", strconv.Itoa(scanDB))
+	for i := range scanKeys {
+		fill += respclient.Request("SET", fmt.Sprint("s", i), "v")
+	}
+	w.sendDirectly(w.nodes[0], fill)
+	w.net.Sleep(10 * ms)
+	w.net.Await(10*time.Second, func() bool {
+		return !slices.ContainsFunc(w.nodes[1:], func(n *node) bool { return !n.LinkUp() || n.Last() != w.nodes[0].Last() })
+	})
+	for _, n := range w.nodes {
+		n.Save()
+		n.SetConfig("min-replicas-to-write", strconv.Itoa(w.minReplicas))
+		n.SetConfig("busy-reply-threshold", "100")
+		if !w.serveStaleData {
+			n.SetConfig("replica-serve-stale-data", "no")
+		}
+	}
+	if w.preferredReplica {
+		w.nodes[len(w.nodes)-1].Priority = 10
+	}
+	if w.logins {
+		for _, user := range append([]string{holdfastUser}, clientUsers...) {
+			w.setPassword(user)
+		}
+	}
+}
+
+func (w *world) startSentinels() {
+	opts := w.sentinel
+	opts.OnStage = w.onStage
+	w.cluster = sentinelmodel.NewCluster(w.net, opts)
+	for _, n := range w.nodes {
+		w.cluster.AddNode(n.Host, n, n.Priority)
+	}
+	for i := range w.settings.sentinels {
+		w.sentinels = append(w.sentinels, w.cluster.AddSentinel(w.net.AddHost(fmt.Sprint("sentinel", i+1), fmt.Sprint("10.0.2.", i+1))))
+	}
+}
+
+// setPassword gives a user a new password on all nodes.
+func (w *world) setPassword(user string) {
+	w.passwords[user] = fmt.Sprint(user, "-", w.rand.Uint32())
+	for _, n := range w.nodes {
+		n.SetUser(user, w.passwords[user])
+	}
+}
+
+// sendDirectly sends commands to a node without holdfast, and ignores the replies.
+func (w *world) sendDirectly(n *node, requests string) {
+	if password := w.passwords["default"]; password != "" {
+		requests = respclient.Request("AUTH", password) + requests
+	}
+	w.apps.Connect(n.Addr(), func(s *simnet.Socket, err error) {
+		if err == nil {
+			s.Write([]byte(requests))
+			w.net.After(time.Second, s.Close)
+		}
+	})
+}
+
+// master returns the node that the newest Sentinel configuration names.
+func (w *world) master() *node { return w.cluster.Master().(*node) }
+
+// nodeAt returns the node with this address, or nil.
+func (w *world) nodeAt(addr string) *node {
+	return w.findNode(func(n *node) bool { return n.Addr() == addr })
+}
+
+func (w *world) findNode(matches func(*node) bool) *node {
+	if i := slices.IndexFunc(w.nodes, matches); i >= 0 {
+		return w.nodes[i]
+	}
+	return nil
+}
+
+func (w *world) countNodes(matches func(*node) bool) (count int) {
+	for _, n := range w.nodes {
+		if matches(n) {
+			count++
+		}
+	}
+	return count
+}
+
+// follows reports whether n is receiving the writes of master.
+func (n *node) follows(master *node) bool {
+	return n.MasterAddr() == master.Addr() && n.LinkUp() && n.Responsive() && n.Host.Reaches(master.Host)
+}
+
+// healthy reports whether the Sentinels agree on a master that all other nodes follow.
+func (w *world) healthy() bool {
+	m := w.master()
+	return m.Responsive() && w.countNodes(func(n *node) bool { return n.follows(m) }) == len(w.nodes)-1 && w.cluster.Settled()
+}
+
+const watchInterval = 100 * ms
+
+// watch samples the state of the cluster, and looks for clients that wait without a reason.
+func (w *world) watch() {
+	now, m := w.net.Now(), w.master()
+	for _, n := range w.nodes {
+		if n.follows(m) {
+			n.followingSince, n.silentSince = min(n.followingSince, now), never
+		} else {
+			n.followingSince, n.silentSince = never, min(n.silentSince, now)
+		}
+	}
+	if !w.healthy() {
+		w.disturb(unsettled)(watchInterval)
+	}
+	for _, app := range w.applications {
+		if app.client != nil {
+			w.checkNotStuck(app.client)
+		}
+	}
+	w.net.After(watchInterval, w.watch)
+}
+
+// count adds one to a total of the result.
+func (w *world) count(name string) { w.result.Counts[name]++ }
+
+// maxViolations keeps one fault from flooding the result.
+const maxViolations = 10
+
+// violate reports a violation of the named check.
+func (w *world) violate(check, format string, args ...any) {
+	v := Violation{At: w.net.Now(), Check: check, Text: fmt.Sprintf(format, args...)}
+	if len(w.result.Violations) < maxViolations {
+		w.result.Violations = append(w.result.Violations, v)
+		w.net.Logf("check", "VIOLATION %s: %s", check, v.Text)
+	}
+}
