@@ -1,0 +1,117 @@
+package redismodel
+
+import (
+	"cmp"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// infoSections has the fields that holdfast reads, in the order of Redis.
+var infoSections = []struct {
+	name  string
+	write func(*Node, *infoText)
+}{
+	{"Server", (*Node).serverInfo},
+	{"Persistence", (*Node).persistenceInfo},
+	{"Stats", (*Node).statsInfo},
+	{"Replication", (*Node).replicationInfo},
+	{"Keyspace", (*Node).keyspaceInfo},
+}
+
+type infoText struct{ strings.Builder }
+
+func (t *infoText) text(name, value string) {
+	for _, part := range [...]string{name, ":", value, "\r\n"} {
+		t.WriteString(part)
+	}
+}
+
+func (t *infoText) number(name string, value int64) { t.text(name, strconv.FormatInt(value, 10)) }
+func (t *infoText) flag(name string, value bool)    { t.text(name, choose(value, "1", "0")) }
+
+func (c *Conn) info(args []string) string {
+	var t infoText
+	for _, section := range infoSections {
+		if len(args) == 1 || slices.ContainsFunc(args[1:], func(name string) bool { return strings.EqualFold(name, section.name) }) {
+			t.WriteString(choose(t.Len() > 0, "\r\n# ", "# ") + section.name + "\r\n")
+			section.write(c.node, &t)
+		}
+	}
+	return c.verbatim(t.String())
+}
+
+// secondsSince subtracts timestamps of whole seconds, as Redis does.
+func (n *Node) secondsSince(t time.Duration) int64 {
+	return int64(n.net.Now()/time.Second - t/time.Second)
+}
+
+func (n *Node) serverInfo(t *infoText) {
+	t.text("redis_version", n.version.number)
+	t.text("run_id", n.runID)
+	t.number("uptime_in_seconds", n.secondsSince(n.startedAt))
+}
+
+func (n *Node) persistenceInfo(t *infoText) {
+	t.flag("loading", n.Loading())
+	t.number("rdb_last_load_keys_loaded", int64(n.keysLoaded))
+	t.flag("aof_enabled", n.config["appendonly"] == "yes")
+}
+
+func (n *Node) statsInfo(t *infoText) {
+	t.number("sync_full", n.fullSyncs)
+	t.number("sync_partial_ok", n.partialSyncs)
+	t.number("sync_partial_err", n.deniedPartialSyncs)
+}
+
+func (n *Node) replicationInfo(t *infoText) {
+	t.text("role", choose(n.IsMaster(), "master", "slave"))
+	if !n.IsMaster() {
+		host, port, _ := net.SplitHostPort(n.masterAddr)
+		t.text("master_host", host)
+		t.text("master_port", port)
+		t.text("master_link_status", choose(n.LinkUp(), "up", "down"))
+		t.flag("master_sync_in_progress", n.linkState() == linkSyncing)
+		t.number("slave_repl_offset", n.Offset())
+		if !n.LinkUp() {
+			t.number("master_link_down_since_seconds", choose(n.downSince == never, -1, n.secondsSince(n.downSince)))
+		}
+		t.number("slave_priority", int64(n.Priority))
+	}
+	t.number("connected_slaves", int64(len(n.replicas)))
+	for i, l := range n.replicas {
+		t.text("slave"+strconv.Itoa(i), "ip="+l.replica.Host.IP.String()+",port="+strconv.Itoa(port)+
+			",state="+choose(l.online, "online", choose(l.streaming, "send_bulk", "wait_bgsave"))+
+			",offset="+strconv.FormatInt(l.acked, 10)+",lag="+strconv.FormatInt(choose(l.online, n.secondsSince(l.ackedAt), 0), 10))
+	}
+	t.text("master_replid", n.id)
+	t.text("master_replid2", cmp.Or(n.secondID, "0000000000000000000000000000000000000000"))
+	t.number("master_repl_offset", n.offset)
+	t.number("second_repl_offset", n.secondOffset)
+	t.flag("repl_backlog_active", n.backlog != nil)
+}
+
+func (n *Node) keyspaceInfo(t *infoText) {
+	for i, db := range n.dbs {
+		if len(db) > 0 && !n.Loading() {
+			t.text("db"+strconv.Itoa(i), "keys="+strconv.Itoa(len(db))+",expires=0,avg_ttl=0")
+		}
+	}
+}
+
+func (c *Conn) role([]string) string {
+	n := c.node
+	if !n.IsMaster() {
+		host, port, _ := net.SplitHostPort(n.masterAddr)
+		return array(bulk("slave"), bulk(host), ":"+port+"\r\n", bulk(string(n.linkState())), integer(choose(n.LinkUp(), n.offset, -1)))
+	}
+	var replicas []string
+	for _, l := range n.replicas {
+		if l.online {
+			replicas = append(replicas, bulks(l.replica.Host.IP.String(), strconv.Itoa(port), strconv.FormatInt(l.acked, 10)))
+		}
+	}
+	return array(bulk("master"), integer(n.offset), array(replicas...))
+}
