@@ -1,0 +1,165 @@
+package sentinelmodel
+
+import (
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast/resp"
+)
+
+const version = "7.0.15"
+
+// execute appends the reply to a command to b.
+func (c *conn) execute(b []byte, args []string) []byte {
+	s, subscribed := c.sentinel, len(c.patterns) > 0
+	switch name := strings.ToUpper(args[0]); {
+	case name == "PING" && subscribed:
+		return appendStrings(b, "pong", "")
+	case name == "PING":
+		return append(b, "+PONG\r\n"...)
+	case name == "PSUBSCRIBE" && len(args) > 1:
+		for _, pattern := range args[1:] {
+			if !slices.Contains(c.patterns, pattern) {
+				c.patterns = append(c.patterns, pattern)
+			}
+			b = appendBulk(appendBulk(appendHeader(b, '*', 3), "psubscribe"), pattern)
+			b = appendHeader(b, ':', len(c.patterns))
+		}
+		return b
+	case subscribed:
+		return appendError(b, "ERR Can't execute '"+strings.ToLower(name)+"': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context")
+	case name == "HELLO" && len(args) > 1 && args[1] != "2":
+		return appendError(b, "NOPROTO unsupported protocol version")
+	case name == "HELLO":
+		return appendStrings(b, "server", "redis", "version", version, "mode", "sentinel")
+	case name == "INFO":
+		return appendBulk(b, s.info())
+	case name == "SENTINEL" && len(args) > 1:
+		return s.executeSentinel(b, strings.ToUpper(args[1]), args[2:])
+	}
+	return appendError(b, "ERR unknown command '"+args[0]+"'")
+}
+
+func (s *Sentinel) info() string {
+	tilt := "0"
+	if s.tilt {
+		tilt = "1"
+	}
+	return "redis_version:" + version + "\r\nredis_mode:sentinel\r\nrun_id:" + s.runID + "\r\nsentinel_tilt:" + tilt + "\r\n"
+}
+
+func (s *Sentinel) executeSentinel(b []byte, subcommand string, args []string) []byte {
+	known := len(args) == 1 && args[0] == s.opts.Name
+	switch {
+	case subcommand == "MYID":
+		return appendBulk(b, s.id)
+	case subcommand == "MASTERS":
+		return s.appendMaster(appendHeader(b, '*', 1))
+	case subcommand == "GET-MASTER-ADDR-BY-NAME" && !known:
+		return appendHeader(b, '*', -1)
+	case !known:
+		return appendError(b, "ERR No such master with that name")
+	}
+	switch subcommand {
+	case "GET-MASTER-ADDR-BY-NAME":
+		master := s.announcedMaster()
+		return appendStrings(b, master.ip, master.port)
+	case "MASTER":
+		return s.appendMaster(b)
+	case "REPLICAS", "SLAVES":
+		b = appendHeader(b, '*', len(s.instances)-1)
+		for _, in := range s.instances {
+			if in != s.master {
+				b = s.appendReplica(b, in)
+			}
+		}
+		return b
+	case "SENTINELS":
+		b = appendHeader(b, '*', len(s.peers))
+		for _, p := range s.peers {
+			other := p.sentinel
+			flags := flag(p.down, "s_down,") + "sentinel" + flag(p.disconnected, ",disconnected") + flag(p.seesMasterDown, ",master_down")
+			b = appendStrings(b, "name", other.id, "ip", other.ip, "port", other.port, "runid", other.id, "flags", flags)
+		}
+		return b
+	case "CKQUORUM":
+		usable := s.countPeers(func(p *peer) bool { return !p.down })
+		if usable < max(s.majority(), s.opts.Quorum) {
+			return fmt.Appendf(b, "-NOQUORUM %d usable Sentinels.\r\n", usable)
+		}
+		return fmt.Appendf(b, "+OK %d usable Sentinels. Quorum and failover authorization can be reached\r\n", usable)
+	case "FAILOVER":
+		if err := s.Failover(); err != nil {
+			return appendError(b, err.Error())
+		}
+		return append(b, "+OK\r\n"...)
+	}
+	return appendError(b, "ERR unknown subcommand '"+subcommand+"'")
+}
+
+// appendMaster appends the reply to SENTINEL MASTER. From reconf_slaves on, a leader's reply has
+// the old address with the new epoch.
+func (s *Sentinel) appendMaster(b []byte) []byte {
+	m, f := s.master, s.failover
+	flags := flag(m.down, "s_down,") + flag(s.objectivelyDown, "o_down,") + "master" + flag(m.disconnected, ",disconnected") +
+		flag(f != nil, ",failover_in_progress") + flag(f != nil && f.Planned, ",force_failover")
+	var pending time.Duration
+	if m.pinging {
+		pending = s.since(m.pingingSince)
+	}
+	fields := append(make([]string, 0, 26), "name", s.opts.Name, "ip", m.ip, "port", m.port, "runid", m.runID, "flags", flags,
+		"last-ping-sent", millis(pending), "last-ok-ping-reply", millis(s.since(m.repliedAt)),
+		"down-after-milliseconds", millis(s.opts.DownAfter),
+		"role-reported", roleName(m.reportsMaster), "role-reported-time", millis(s.since(m.roleSince)),
+		"config-epoch", strconv.FormatUint(s.configEpoch, 10), "quorum", strconv.Itoa(s.opts.Quorum))
+	if f != nil {
+		fields = append(fields, "failover-state", string(f.state))
+	}
+	return appendStrings(b, fields...)
+}
+
+func (s *Sentinel) appendReplica(b []byte, in *instance) []byte {
+	flags := flag(in.down, "s_down,") + "slave" + flag(in.disconnected, ",disconnected") +
+		flag(s.failover != nil && s.failover.candidate == in, ",promoted") + flag(in.reconf != reconfNone, ",") + string(in.reconf)
+	host, port, status, priority, infoAge := "?", "0", "err", 100, time.Duration(0)
+	if in.follows != "" {
+		host, port, _ = net.SplitHostPort(in.follows)
+	}
+	if in.linkUp {
+		status = "ok"
+	}
+	if in.hasInfo {
+		priority, infoAge = in.priority, s.since(in.infoAt)
+	}
+	return appendStrings(b, "name", in.addr, "ip", in.ip, "port", in.port, "runid", in.runID, "flags", flags,
+		"last-ok-ping-reply", millis(s.since(in.repliedAt)), "info-refresh", millis(infoAge),
+		"role-reported", roleName(in.reportsMaster), "role-reported-time", millis(s.since(in.roleSince)),
+		"master-link-down-time", millis(in.linkDownFor), "master-link-status", status, "master-host", host, "master-port", port,
+		"slave-priority", strconv.Itoa(priority), "slave-repl-offset", strconv.FormatInt(in.offset, 10))
+}
+
+func flag(set bool, text string) string {
+	if set {
+		return text
+	}
+	return ""
+}
+
+func millis(d time.Duration) string { return strconv.FormatInt(d.Milliseconds(), 10) }
+
+func appendHeader(b []byte, kind byte, n int) []byte {
+	return append(strconv.AppendInt(append(b, kind), int64(n), 10), "\r\n"...)
+}
+
+func appendBulk(b []byte, text string) []byte {
+	return append(append(appendHeader(b, '$', len(text)), text...), "\r\n"...)
+}
+
+// appendStrings appends an array of bulk strings, which has the format of a request.
+func appendStrings(b []byte, list ...string) []byte { return resp.AppendRequest(b, list...) }
+
+func appendError(b []byte, text string) []byte { return append(b, "-"+text+"\r\n"...) }

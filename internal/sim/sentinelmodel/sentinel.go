@@ -1,0 +1,215 @@
+package sentinelmodel
+
+import (
+	"fmt"
+	"net"
+	"time"
+
+	"holdfast/internal/sim/simnet"
+)
+
+const (
+	port = 26379
+
+	// Sentinel chooses a frequency of 10 to 19 Hz for each tick of its timer.
+	minTick = time.Second / 19
+	maxTick = time.Second / 10
+
+	// A longer gap between two ticks starts TILT mode, in which a Sentinel monitors but does not act.
+	tiltTrigger = 2 * time.Second
+	tiltPeriods = 30
+)
+
+// endpoint is the address of a node or a Sentinel.
+type endpoint struct {
+	host           *simnet.Host
+	addr, ip, port string
+}
+
+func newEndpoint(h *simnet.Host, addr string) endpoint {
+	ip, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		panic(err)
+	}
+	return endpoint{h, addr, ip, port}
+}
+
+// Sentinel is one Sentinel process.
+type Sentinel struct {
+	Host *simnet.Host
+
+	endpoint
+	cluster *Cluster
+	net     *simnet.Net
+	opts    *Options
+	rand    *simnet.Rand
+
+	// These are saved in sentinel.conf, and so survive a restart.
+	id           string
+	instances    []*instance // the master and its replicas
+	master       *instance
+	peers        []*peer
+	configEpoch  uint64
+	currentEpoch uint64
+	votedEpoch   uint64
+
+	runID           string
+	running, frozen bool
+	timer           *simnet.Timer
+	onTick          func() // s.tick, allocated once
+	tickedAt        time.Duration
+	tilt            bool
+	tiltSince       time.Duration
+
+	objectivelyDown bool
+	votedFor        *Sentinel
+	failover        *Failover     // the one that it leads or wants to lead
+	nextAttemptAt   time.Duration // no automatic failover starts before this
+
+	conns      []*conn
+	eventDelay time.Duration
+}
+
+// Addr returns the address on which the Sentinel listens.
+func (s *Sentinel) Addr() string { return s.addr }
+
+// Running reports whether the process exists. It may be frozen.
+func (s *Sentinel) Running() bool { return s.running }
+
+// Start starts a killed Sentinel with its id and configuration.
+func (s *Sentinel) Start() {
+	if s.running {
+		return
+	}
+	now := s.net.Now()
+	s.running, s.runID, s.tickedAt, s.tilt = true, s.newID(), now, false
+	s.resetView(s.master.server)
+	for _, p := range s.peers {
+		p.link = link{repliedAt: now}
+	}
+	s.Host.Listen(port, s.accept)
+	s.timer = s.net.After(s.rand.Between(0, maxTick), s.onTick)
+	s.net.Logf(s.Host.Name, "Sentinel %.8s starts", s.id)
+}
+
+// Kill is SIGKILL. It ends the failover that the Sentinel leads.
+func (s *Sentinel) Kill() {
+	if !s.running {
+		return
+	}
+	s.net.Logf(s.Host.Name, "Sentinel is killed")
+	s.running, s.frozen = false, false
+	s.timer.Stop()
+	s.Host.StopListening(port)
+	s.CloseConns()
+	s.resetView(s.announcedMaster()).end()
+}
+
+// Freeze is SIGSTOP. The kernel still accepts connections and data.
+func (s *Sentinel) Freeze() {
+	if s.responsive() {
+		s.net.Logf(s.Host.Name, "Sentinel is frozen")
+		s.frozen = true
+		s.timer.Stop()
+	}
+}
+
+// Thaw is SIGCONT. After more than two seconds, the Sentinel enters TILT mode.
+func (s *Sentinel) Thaw() {
+	if !s.frozen {
+		return
+	}
+	s.net.Logf(s.Host.Name, "Sentinel is thawed")
+	s.frozen = false
+	s.timer = s.net.After(s.tickedAt+minTick-s.net.Now(), s.onTick)
+	for _, c := range s.conns {
+		s.net.After(0, c.serve)
+	}
+}
+
+func (s *Sentinel) responsive() bool { return s.running && !s.frozen }
+
+func (s *Sentinel) newID() string {
+	return fmt.Sprintf("%016x%016x%08x", s.rand.Uint64(), s.rand.Uint64(), s.rand.Uint32())
+}
+
+// periods scales one of Sentinel's limits, given in seconds.
+func (s *Sentinel) periods(n int) time.Duration {
+	return time.Duration(n) * max(s.opts.Period, maxTick)
+}
+
+func (s *Sentinel) since(t time.Duration) time.Duration { return s.net.Now() - t }
+
+// tick does the periodic work in Sentinel's order. A failover advances by at most one state.
+func (s *Sentinel) tick() {
+	s.timer = s.net.After(time.Second/time.Duration(10+s.rand.IntN(10)), s.onTick)
+	s.checkTilt()
+	s.monitor(s.master)
+	if !s.tilt {
+		s.checkObjectivelyDown()
+		s.advanceFailover()
+	}
+	for _, in := range s.instances {
+		if in != s.master && s.responsive() { // OnStage may have stopped the Sentinel
+			s.monitor(in)
+		}
+	}
+	for _, p := range s.peers {
+		if s.responsive() {
+			s.monitorPeer(p)
+		}
+	}
+}
+
+func (s *Sentinel) checkTilt() {
+	switch {
+	case s.since(s.tickedAt) > tiltTrigger:
+		s.tilt, s.tiltSince = true, s.net.Now()
+		s.publish("+tilt", "#tilt mode entered")
+	case s.tilt && s.since(s.tiltSince) >= s.periods(tiltPeriods):
+		s.tilt = false
+		s.publish("-tilt", "#tilt mode exited")
+	}
+	s.tickedAt = s.net.Now()
+}
+
+// announcedMaster returns the node that GET-MASTER-ADDR-BY-NAME names. A leader announces the
+// promoted replica while it still monitors the old master as its master.
+func (s *Sentinel) announcedMaster() *server {
+	if f := s.failover; f != nil && f.state == reconfSlaves {
+		return f.candidate.server
+	}
+	return s.master.server
+}
+
+// switchMaster announces a new master and begins to monitor it.
+func (s *Sentinel) switchMaster(to *server) {
+	from := s.master
+	s.publish("+switch-master", s.opts.Name+" "+from.ip+" "+from.port+" "+to.ip+" "+to.port)
+	f := s.resetView(to)
+	for _, in := range s.instances {
+		if in != s.master {
+			s.event("+slave", in)
+		}
+	}
+	f.end()
+}
+
+// resetView forgets all that is known about the nodes. It returns the failover that this
+// interrupts, if any.
+func (s *Sentinel) resetView(master *server) *Failover {
+	now := s.net.Now()
+	for _, in := range s.instances {
+		*in = instance{server: in.server, link: link{disconnected: true, pinging: true, pingingSince: now, repliedAt: now},
+			reportsMaster: in.server == master, roleSince: now, followsSince: now}
+		if in.server == master {
+			s.master = in
+		}
+	}
+	for _, p := range s.peers {
+		p.seesMasterDown = false
+	}
+	f := s.failover
+	s.failover, s.objectivelyDown, s.votedFor, s.nextAttemptAt = nil, false, nil, 0
+	return f
+}
