@@ -1,6 +1,6 @@
 # For users:       make demo, make test, make build, make install, make release, make image
 # For developers:  make check (what CI runs), make test-full, make test-containers, make fuzz,
-#                  make bench, make chaos, make soak, make compare, make reference
+#                  make sim, make sim-faults, make bench, make chaos, make soak, make compare, make reference
 #
 # Tests and tools run real Redis processes on loopback. On Debian and Ubuntu each target installs
 # what it needs: demo and test only Redis, the others what make deps lists.
@@ -27,7 +27,7 @@ TOOLS := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/holdfast/tools
 # haproxy and ip are in sbin, which Debian leaves out of a normal user's PATH.
 export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin
 
-.PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck shellcheck reference redis deps demo bench chaos soak compare fuzz manifests image release clean
+.PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck shellcheck reference redis deps demo sim sim-faults bench chaos soak compare fuzz manifests image release clean
 
 COMPILE = CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
@@ -66,8 +66,12 @@ format:
 	@unformatted=$$(gofmt -l .)
 	[ -z "$$unformatted" ] || { echo "not formatted (gofmt -w):"; echo "$$unformatted"; exit 1; }
 
+# The packages that have files with the build tag sim.
+SIM_PACKAGES := ./internal/sim ./proxy ./proxy/internal/sys ./sentinel
+
 vet:
 	go vet -tags containers ./...
+	go vet -tags sim $(SIM_PACKAGES)
 	go -C internal/clients/go vet .
 
 # The data path needs Linux, but the tree must also build on developers' machines.
@@ -77,6 +81,7 @@ cross:
 
 staticcheck:
 	go run $(STATICCHECK) -tags containers ./...
+	go run $(STATICCHECK) -tags sim $(SIM_PACKAGES)
 
 # The excluded scripts are older than this check.
 shellcheck:
@@ -141,6 +146,22 @@ container-deps: deps
 demo: redis
 	@$(COMPILE) -o bin/ ./cmd/holdfast ./internal/demo
 	bin/demo $(ARGS)
+
+# Runs the simulator with new seeds for a minute. See docs/simulator.md.
+#   SEED=7              prints the trace of one seed
+#   SEEDS=1000-2000     runs these seeds
+#   FAILOVERS=100000    runs until that many failovers
+#   ARGS=-keep-going    lists all seeds that fail; ARGS=-h shows the other options
+SIM = CGO_ENABLED=0 go run -trimpath ./internal/sim/cmd \
+	$(if $(SEED),-seed '$(SEED)') $(if $(SEEDS),-seeds '$(SEEDS)') $(if $(FAILOVERS),-failovers '$(FAILOVERS)')
+
+sim:
+	@$(SIM) $(ARGS)
+
+# Plants each fault of internal/sim/testdata/faults, and fails unless the seeds of make test find it.
+# ARGS=NAME selects a fault, and with SEED=7 prints a trace. ARGS=-keep-going counts the seeds that find it.
+sim-faults:
+	@$(SIM) -faults $(ARGS)
 
 # Benchmarks, about 25 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
 bench: deps build

@@ -66,6 +66,7 @@ const (
 	AttrUses     = "uses"
 	AttrNoRepeat = "no-repeat"
 	AttrAlone    = "alone"
+	AttrSummary  = "summary" // a line that the runner prints with its totals
 )
 
 // Uses records that a setting can affect the test, so that "make test-full" repeats it with the

@@ -1,0 +1,47 @@
+package seeds
+
+import (
+	"fmt"
+	"iter"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// lastFixed ends the range of "make test", which should take about 30 s on two cores.
+const lastFixed = 400
+
+// Range returns the seeds from first to last, inclusive.
+func Range(first, last uint64) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for seed := first; yield(seed) && seed < last; seed++ {
+		}
+	}
+}
+
+// Fixed returns the seeds of "make test": a range, and those in testdata/seeds.txt.
+func Fixed(root string) (iter.Seq[uint64], error) {
+	path := filepath.Join(root, "internal/sim/testdata/seeds.txt")
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	all := slices.Collect(Range(1, lastFixed))
+	for i, line := range strings.Split(string(text), "\n") {
+		line, _, _ = strings.Cut(line, "#")
+		fields := strings.Fields(line)
+		if len(fields) == 0 {
+			continue
+		}
+		seed, err := strconv.ParseUint(fields[0], 10, 64)
+		if err != nil {
+			return nil, fmt.Errorf("%s:%d: %q is not a seed", path, i+1, fields[0])
+		}
+		if !slices.Contains(all, seed) {
+			all = append(all, seed)
+		}
+	}
+	return slices.Values(all), nil
+}

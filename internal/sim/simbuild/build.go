@@ -1,0 +1,109 @@
+// Package simbuild builds the simulator, which is the test binary of internal/sim. It uses Go's
+// -overlay flag to make the runtime deterministic and to plant faults, and changes no file.
+package simbuild
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+)
+
+// Package is the import path of the simulator.
+const Package = "holdfast/internal/sim"
+
+// Edit replaces each occurrence of Old in a file.
+type Edit struct{ File, Old, New string }
+
+var warnOnce sync.Once
+
+// Build writes the simulator to the file binary. The fault may be nil.
+func Build(ctx context.Context, binary string, fault *Fault) error {
+	env, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMOD").Output()
+	if err != nil {
+		return fmt.Errorf("go env: %w", err)
+	}
+	installed, goMod, _ := strings.Cut(strings.TrimSpace(string(env)), "\n")
+	dir, err := os.MkdirTemp("", "holdfast-overlay-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	// Go refuses overlays for paths in the module cache, where it keeps downloaded toolchains.
+	goRoot := filepath.Join(dir, "go")
+	if err := os.Symlink(installed, goRoot); err != nil {
+		return err
+	}
+
+	linkerFlags := "-s -w -X " + Package + "/simnet.editedRuntime=yes"
+	files, err := apply(filepath.Join(goRoot, "src"), runtimeEdits)
+	if err != nil {
+		warnOnce.Do(func() {
+			fmt.Fprintf(os.Stderr, "warning: replays of a seed may differ, because internal/sim/simbuild/runtime.go does not fit the Go in %s: %v\n", installed, err)
+		})
+		files, linkerFlags = map[string]string{}, "-s -w"
+	}
+	if fault != nil {
+		planted, err := fault.Apply(filepath.Dir(goMod))
+		if err != nil {
+			return err
+		}
+		maps.Copy(files, planted)
+	}
+	overlay, err := writeOverlay(dir, files)
+	if err != nil {
+		return err
+	}
+
+	// With -trimpath, the build cache depends on the contents of the overlay and not on dir.
+	cmd := exec.CommandContext(ctx, filepath.Join(goRoot, "bin", "go"), "test", "-c", "-vet=off", "-trimpath", "-tags=sim",
+		"-ldflags="+linkerFlags, "-overlay="+overlay, "-o", binary, Package)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+goRoot, "GOTOOLCHAIN=local")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("the simulator does not compile: %w\n%s", err, out)
+	}
+	return nil
+}
+
+// apply returns the edited texts of files under root, by path.
+func apply(root string, edits []Edit) (map[string]string, error) {
+	files := map[string]string{}
+	for _, e := range edits {
+		path := filepath.Join(root, e.File)
+		if _, ok := files[path]; !ok {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				return nil, err
+			}
+			files[path] = string(text)
+		}
+		if !strings.Contains(files[path], e.Old) {
+			return nil, fmt.Errorf("%s does not contain %q", e.File, e.Old)
+		}
+		files[path] = strings.ReplaceAll(files[path], e.Old, e.New)
+	}
+	return files, nil
+}
+
+// writeOverlay stores files in dir, and returns the argument for -overlay.
+func writeOverlay(dir string, files map[string]string) (string, error) {
+	replace := map[string]string{}
+	for path, text := range files {
+		replace[path] = filepath.Join(dir, strconv.Itoa(len(replace))+".go")
+		if err := os.WriteFile(replace[path], []byte(text), 0o600); err != nil {
+			return "", err
+		}
+	}
+	index, err := json.Marshal(map[string]any{"Replace": replace})
+	if err != nil {
+		return "", err
+	}
+	path := filepath.Join(dir, "overlay.json")
+	return path, os.WriteFile(path, index, 0o600)
+}
