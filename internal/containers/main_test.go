@@ -5,10 +5,7 @@ package containers
 import (
 	"flag"
 	"fmt"
-	"io"
 	"os"
-	"regexp"
-	"strings"
 	"testing"
 )
 
@@ -29,7 +26,7 @@ func TestMain(m *testing.M) {
 
 func runTests(m *testing.M) (code int, err error) {
 	if *engine == "podman" && os.Getenv(podmanDirEnv) == "" {
-		return runWithPodman()
+		return runInNamespaces()
 	}
 	// Commands are run as the docs show them, from the root of the repository.
 	if err := os.Chdir("../.."); err != nil {
@@ -48,21 +45,4 @@ func runTests(m *testing.M) (code int, err error) {
 		return 0, err
 	}
 	return m.Run(), nil
-}
-
-// runWithPodman runs the tests. If only one fails, it runs that again in new namespaces, because
-// podman occasionally fails to set up a container's network.
-func runWithPodman() (code int, err error) {
-	var log strings.Builder
-	code, err = runInNamespaces(io.MultiWriter(os.Stdout, &log))
-	failed := regexp.MustCompile(`(?m)^--- FAIL: (\w+)`).FindAllStringSubmatch(log.String(), -1)
-	// A panic or a timeout exits with 2, and leaves tests that have not run.
-	if err != nil || code != 1 || len(failed) != 1 || flag.Lookup("test.failfast").Value.String() == "true" {
-		return code, err
-	}
-	name := failed[0][1]
-	if code, err = runInNamespaces(os.Stdout, "-test.run=^"+name+"$"); err == nil && code == 0 {
-		fmt.Println("FLAKY", name)
-	}
-	return code, err
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -29,7 +28,7 @@ var machineNetwork *os.File
 
 // runInNamespaces runs this program again in new network, mount and PID namespaces, so that podman's
 // bridges, firewall rules, mounts and containers end with it.
-func runInNamespaces(stdout io.Writer, moreArgs ...string) (code int, err error) {
+func runInNamespaces() (code int, err error) {
 	if os.Geteuid() != 0 {
 		return 0, errors.New("the container tests need Docker, or root to run podman in its own namespaces")
 	}
@@ -44,9 +43,9 @@ func runInNamespaces(stdout io.Writer, moreArgs ...string) (code int, err error)
 	}
 	defer network.Close()
 	// catatonit is process 1, because podman leaves its container monitors for init to reap.
-	cmd := exec.Command("unshare", slices.Concat([]string{"--net", "--mount-proc", "--pid", "--kill-child", "catatonit", "--"}, os.Args, moreArgs)...)
+	cmd := exec.Command("unshare", slices.Concat([]string{"--net", "--mount-proc", "--pid", "--kill-child", "catatonit", "--"}, os.Args)...)
 	cmd.Env = append(os.Environ(), podmanDirEnv+"="+dir)
-	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = stdout, os.Stderr, []*os.File{network}
+	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = os.Stdout, os.Stderr, []*os.File{network}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); cmd.ProcessState == nil {
 		return 0, err

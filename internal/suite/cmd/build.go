@@ -13,6 +13,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+
+	"holdfast/internal/sim/simbuild"
 )
 
 // pkg is a package as "go list" prints it.
@@ -20,6 +22,9 @@ type pkg struct {
 	ImportPath, Dir           string
 	TestGoFiles, XTestGoFiles []string
 }
+
+// isSimulator reports whether the package's tests need their own build tag and runtime.
+func (p pkg) isSimulator() bool { return p.ImportPath == simbuild.Package }
 
 // builder builds holdfast and the test binaries into dir.
 type builder struct{ dir string }
@@ -46,10 +51,16 @@ func (b *builder) buildAndList(ctx context.Context, patterns []string, testPlan 
 	if err != nil {
 		return nil, err
 	}
+	ordinary := slices.DeleteFunc(slices.Clone(packages), pkg.isSimulator)
 	for _, race := range []bool{false, true} {
-		if err := b.build(ctx, testPlan.packagesToBuild(race, packages), race); err != nil {
+		if err := b.build(ctx, testPlan.packagesToBuild(race, ordinary), race); err != nil {
 			return nil, err
 		}
+	}
+	if i := slices.IndexFunc(packages, pkg.isSimulator); i < 0 || !testPlan.simulator {
+		packages = ordinary
+	} else if err := simbuild.Build(ctx, b.testBinary(packages[i], false), nil); err != nil {
+		return nil, err
 	}
 	all := make([]packageTests, len(packages))
 	err = inParallel(len(packages), func(i int) error {
@@ -94,7 +105,7 @@ func listPackages(ctx context.Context, patterns []string) (packages []pkg, err e
 			return packages, nil
 		case err != nil:
 			return nil, fmt.Errorf("go list: %w", err)
-		case len(p.TestGoFiles)+len(p.XTestGoFiles) > 0:
+		case len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 || p.isSimulator():
 			packages = append(packages, p)
 		}
 	}

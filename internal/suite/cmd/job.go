@@ -103,8 +103,3 @@ func (r result) hasAttr(key, value string) bool {
 func (r result) usesSetting(s suite.Setting) bool {
 	return r.hasAttr(suite.AttrUses, string(s)) && !r.hasAttr(suite.AttrNoRepeat, string(s))
 }
-
-// crashed reports a data race or a panic, which a second run must not hide.
-func (r result) crashed() bool {
-	return strings.Contains(r.output, "DATA RACE") || strings.Contains(r.output, "panic: ") || strings.Contains(r.output, "fatal error: ")
-}

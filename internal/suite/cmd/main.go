@@ -114,8 +114,5 @@ func (p plan) run(ctx context.Context, b *builder, all []packageTests, o options
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	for _, j := range rep.rerunnable(p.maxReruns) {
-		rep.addRerun(runAlone(j))
-	}
 	return rep.finish()
 }

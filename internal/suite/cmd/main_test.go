@@ -11,7 +11,7 @@ import (
 
 func TestOutcomes(t *testing.T) {
 	const sample = "holdfast/internal/suite/cmd/testdata/sample"
-	repeating := plan{suite: suite.FullSuite, first: variant{name: "first"}, maxReruns: 1,
+	repeating := plan{suite: suite.FullSuite, first: variant{name: "first"},
 		repeats: []variant{{name: "other", setting: suite.Mode, packages: []string{sample}, env: []string{"SAMPLE_MODE=other"}}}}
 	b := &builder{dir: t.TempDir()}
 	all, err := b.buildAndList(t.Context(), []string{sample}, repeating)
@@ -24,14 +24,14 @@ func TestOutcomes(t *testing.T) {
 		wantOK     bool
 		wantOutput []string
 	}{
-		"pass and skip":                           {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
-		"failures":                                {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
-		"basic suite does not rerun":              {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
-		"no match":                                {basicPlan, "Nothing", false, nil},
-		"rerun is reported":                       {repeating, "FailsOnce|FullOnly", true, []string{"FLAKY", "2 passed, 0 failed, 0 skipped"}},
-		"timing runs alone":                       {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
-		"too many to rerun":                       {repeating, "FailsOnce|Fails$", false, []string{"0 passed, 2 failed"}},
-		"panic is not rerun":                      {repeating, "PanicsOnce", false, []string{"0 passed, 1 failed"}},
+		"pass and skip":              {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
+		"failures":                   {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
+		"basic suite does not rerun": {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
+		"no match":                   {basicPlan, "Nothing", false, nil},
+		"full suite does not rerun":  {repeating, "FailsOnce|FullOnly", false, []string{"1 passed, 1 failed, 0 skipped"}},
+		"summary":                    {basicPlan, "Passes", true, []string{"TestPasses [basic]: 3 samples\n"}},
+		"timing runs alone":          {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
+		"panic":                      {repeating, "Panics", false, []string{"0 passed, 1 failed"}},
 		"repeats only tests that use the setting": {repeating, "Uses", false, []string{"TestUsesMode [other]", "3 passed, 1 failed"}},
 	} {
 		t.Run(name, func(t *testing.T) {

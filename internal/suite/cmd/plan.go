@@ -24,10 +24,10 @@ type plan struct {
 	suite     string
 	first     variant
 	repeats   []variant
-	maxReruns int // if at most this many tests fail, each is rerun once, alone
+	simulator bool // also run the tests of internal/sim
 }
 
-var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}}
+var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}, simulator: true}
 
 func fullPlan() (plan, error) {
 	defaultServer, err := redistest.FindServer("")
@@ -48,8 +48,7 @@ func fullPlan() (plan, error) {
 		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},
 			packages: []string{"holdfast/proxy", "holdfast/sentinel", "holdfast/cmd/holdfast"}})
 	}
-	// Reruns are for the timing and VRRP tests, which can fail if the machine stalls.
-	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats, maxReruns: 3}, nil
+	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats}, nil
 }
 
 // packagesToBuild returns the packages that need a test binary with the given race setting.

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast/internal/suite"
 )
 
 // report prints failures as they occur, and the totals at the end.
@@ -19,13 +21,14 @@ type report struct {
 
 	counts   map[string]map[outcome]int // by package and variant
 	failures []result
-	flaky    []job    // failed, then passed alone
+	summary  []string
 	untested []string // skipped because root or a program was missing
 	finished int
 }
 
 var (
 	statusLines   = regexp.MustCompile(`(?m)^` + marker + `=== .*\n`)
+	summaryLines  = regexp.MustCompile(marker + `=== ATTR  \S+ ` + suite.AttrSummary + ` (.*)`)
 	notTestedLine = regexp.MustCompile(`SKIPPED, not tested.*`)
 )
 
@@ -37,6 +40,9 @@ func (rep *report) add(r result) {
 	}
 	if reason := notTestedLine.FindString(r.output); reason != "" {
 		rep.untested = append(rep.untested, fmt.Sprintf("%v: %s", r.job, reason))
+	}
+	for _, match := range summaryLines.FindAllStringSubmatch(r.output, -1) {
+		rep.summary = append(rep.summary, fmt.Sprintf("%v: %s", r.job, match[1]))
 	}
 	if rep.finished++; rep.finished%200 == 0 && !rep.verbose {
 		fmt.Fprintf(rep.out, "%d done\n", rep.finished)
@@ -63,28 +69,6 @@ func (rep *report) print(r result) {
 	}
 }
 
-// rerunnable returns the failed jobs, unless there are more than limit or one of them crashed.
-func (rep *report) rerunnable(limit int) (jobs []job) {
-	if len(rep.failures) > limit || slices.ContainsFunc(rep.failures, result.crashed) {
-		return nil
-	}
-	for _, r := range rep.failures {
-		jobs = append(jobs, r.job)
-	}
-	return jobs
-}
-
-func (rep *report) addRerun(r result) {
-	rep.print(r)
-	if r.outcome != passed {
-		return
-	}
-	rep.failures = slices.DeleteFunc(rep.failures, func(f result) bool { return f.job.String() == r.job.String() })
-	rep.flaky = append(rep.flaky, r.job)
-	rep.countsFor(r.job)[failed]--
-	rep.countsFor(r.job)[passed]++
-}
-
 func (rep *report) finish() error {
 	total := map[outcome]int{}
 	for _, key := range slices.Sorted(maps.Keys(rep.counts)) {
@@ -98,11 +82,8 @@ func (rep *report) finish() error {
 		}
 	}
 	slices.Sort(rep.untested)
-	for _, line := range rep.untested {
+	for _, line := range slices.Concat(rep.summary, rep.untested) {
 		fmt.Fprintln(rep.out, line)
-	}
-	for _, j := range rep.flaky {
-		fmt.Fprintf(rep.out, "FLAKY %v: failed, then passed alone\n", j)
 	}
 	for _, r := range rep.failures {
 		fmt.Fprintf(rep.out, "FAIL %v\n", r.job)

@@ -9,7 +9,7 @@ import (
 	"holdfast/internal/suite"
 )
 
-func TestPasses(t *testing.T) {}
+func TestPasses(t *testing.T) { t.Attr(suite.AttrSummary, "3 samples") }
 
 func TestFails(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("the cause") }) }
 
@@ -30,11 +30,7 @@ func TestFailsOnce(t *testing.T) {
 	}
 }
 
-func TestPanicsOnce(t *testing.T) {
-	if firstRun(t) {
-		panic("first run")
-	}
-}
+func TestPanics(t *testing.T) { panic("the cause") }
 
 func firstRun(t *testing.T) bool {
 	return os.Mkdir(filepath.Join(os.Getenv("SAMPLE_DIR"), t.Name()), 0o700) == nil
