@@ -42,7 +42,7 @@ func Build(ctx context.Context, binary string, fault *Fault) error {
 	}
 
 	linkerFlags := "-s -w -X " + Package + "/simnet.editedRuntime=yes"
-	files, err := apply(filepath.Join(goRoot, "src"), runtimeEdits)
+	files, err := apply(filepath.Join(goRoot, "src"), runtimeEdits, false)
 	if err != nil {
 		warnOnce.Do(func() {
 			fmt.Fprintf(os.Stderr, "warning: replays of a seed may differ, because internal/sim/simbuild/runtime.go does not fit the Go in %s: %v\n", installed, err)
@@ -71,8 +71,8 @@ func Build(ctx context.Context, binary string, fault *Fault) error {
 	return nil
 }
 
-// apply returns the edited texts of files under root, by path.
-func apply(root string, edits []Edit) (map[string]string, error) {
+// apply returns the edited texts of files under root, by path. With once, each old text must be unique.
+func apply(root string, edits []Edit, once bool) (map[string]string, error) {
 	files := map[string]string{}
 	for _, e := range edits {
 		path := filepath.Join(root, e.File)
@@ -83,8 +83,8 @@ func apply(root string, edits []Edit) (map[string]string, error) {
 			}
 			files[path] = string(text)
 		}
-		if !strings.Contains(files[path], e.Old) {
-			return nil, fmt.Errorf("%s does not contain %q", e.File, e.Old)
+		if n := strings.Count(files[path], e.Old); n == 0 || once && n > 1 {
+			return nil, fmt.Errorf("%s contains %q %d times", e.File, e.Old, n)
 		}
 		files[path] = strings.ReplaceAll(files[path], e.Old, e.New)
 	}

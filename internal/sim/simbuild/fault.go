@@ -2,7 +2,6 @@ package simbuild
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -43,16 +42,7 @@ func (f Fault) Apply(root string) (map[string]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, e := range edits {
-		source, err := os.ReadFile(filepath.Join(root, e.File))
-		if err != nil {
-			return nil, err
-		}
-		if n := strings.Count(string(source), e.Old); n != 1 {
-			return nil, fmt.Errorf("%s contains %q %d times instead of once", e.File, e.Old, n)
-		}
-	}
-	return apply(root, edits)
+	return apply(root, edits, true)
 }
 
 var heading = regexp.MustCompile(`(?m)^-- (\S+) --$\n?`)
