@@ -1,0 +1,282 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"holdfast/proxy/command"
+)
+
+// checkEssentials checks the invariants that are cheap enough for any number of sessions.
+func (s *session) checkEssentials() error {
+	if counted := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && counted != uint32(s.numOutstanding()) {
+		return fmt.Errorf("counters: %d of the session's commands are unanswered, but %d are pending", counted, s.numOutstanding())
+	}
+	if u := s.upstream; u != nil && u.usable() && !s.hasPlainState() && (u.shared != nil || u.stateVersion != s.state.Version()) {
+		return errors.New("connection state: the upstream lacks the session's state")
+	}
+	return nil
+}
+
+// numOutstanding returns the number of the client's commands in the pending queue.
+func (s *session) numOutstanding() int {
+	if s.pending == nil {
+		return 0
+	}
+	return s.pending.numClientCommands()
+}
+
+// sessionChecks run in order. Each may rely on the earlier ones.
+var sessionChecks = [...]func(*loop, *session) error{
+	(*loop).checkPhase,
+	(*loop).checkPendingCursors,
+	(*loop).checkMembership,
+	(*loop).checkPoolKey,
+	(*loop).checkWait,
+	(*loop).checkInputWakeUp,
+	(*loop).checkPendingWakeUp,
+	(*loop).checkOutput,
+	(*loop).checkReadBatch,
+}
+
+func (l *loop) checkSession(fd int, s *session) error {
+	if s.fd != fd || l.slots[fd].upstream != nil || l.slots[fd].relay != nil {
+		return fmt.Errorf("descriptors: the session is in slot %d, which is not its own", fd)
+	}
+	for _, check := range sessionChecks {
+		if err := check(l, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkPhase checks that the phase agrees with the session's upstream.
+func (l *loop) checkPhase(s *session) error {
+	switch u := s.upstream; {
+	case s.phase == phaseClosed:
+		return errors.New("phase: a closed session still has a descriptor")
+	case (u != nil) != (s.phase == phaseAttached || s.phase == phaseRetryWait):
+		return errors.New("phase: exactly the attached sessions must have an upstream")
+	case s.closure.closing && s.phase != phaseIdle:
+		return errors.New("phase: a closing session has an upstream or waits for one")
+	case s.phase == phaseDialing && l.hold.activeDials == 0:
+		return errors.New("phase: the session is dialing, but no dial is in progress")
+	case u == nil:
+	case !l.ownsUpstream(u) || u.backend != s.backend:
+		return errors.New("descriptors: the session's upstream is closed or belongs to another master")
+	case u.shared == nil && u.session != s:
+		return errors.New("membership: the session's exclusive upstream belongs to another session")
+	}
+	return nil
+}
+
+// checkPendingCursors checks that the indexes and offsets of the pending queue are ordered and
+// refer to the same commands.
+func (l *loop) checkPendingCursors(s *session) error {
+	switch p := s.pending; {
+	case p == nil:
+	case p.head < 0 || p.head > p.current || p.current > len(p.entries) || p.headOff < 0 || p.headOff > p.sentOff || p.sentOff > len(p.log):
+		return errors.New("pending queue: the cursors are out of order")
+	case s.listener.tunnel: // its bytes have no entries
+	case p.offsetOf(len(p.entries)) != len(p.log):
+		return errors.New("pending queue: the sizes of the entries do not add up to the log")
+	case p.offsetOf(p.current) != p.currentOff:
+		return errors.New("pending queue: currentOff is not the offset of the current entry")
+	case s.sharedState() == nil:
+	case p.firstUnsent < p.head || p.firstUnsent > len(p.entries) || p.offsetOf(p.firstUnsent) != p.firstUnsentOff || p.firstUnsentOff < p.sentOff:
+		return errors.New("pending queue: firstUnsent is not the first entry with no bytes written")
+	}
+	return nil
+}
+
+// offsetOf returns the offset in the log at which entry i begins.
+func (p *pendingQueue) offsetOf(i int) int {
+	off := p.headOff
+	for _, e := range p.entries[p.head:i] {
+		off += int(e.size)
+	}
+	return off
+}
+
+// checkMembership checks that a shared upstream's lists agree with the session.
+func (l *loop) checkMembership(s *session) error {
+	sh, m := s.sharedState(), &s.membership
+	if sh == nil {
+		if m.queued || m.parked {
+			return errors.New("membership: a session without a shared upstream is marked as queued or parked")
+		}
+		return nil
+	}
+	writers := 0
+	for _, w := range sh.writers {
+		writers += oneIf(w.session == s && w.valid(s.upstream))
+	}
+	switch {
+	case m.index >= len(sh.members) || sh.members[m.index] != s:
+		return errors.New("membership: the session is not a member of its shared upstream")
+	case writers != oneIf(m.queued) || m.queued && s.pending == nil:
+		return fmt.Errorf("queues: the session is listed %d times as a writer, and queued is %t", writers, m.queued)
+	case m.parked && !(s.upstream.writeBlocked && slices.Contains(sh.parked, s)):
+		return errors.New("queues: the session is marked as parked, but no full socket lists it")
+	}
+	if listed, sent := sh.replyOrder.numRepliesFor(s), s.pending.numSharedRepliesDue(); listed != sent {
+		return fmt.Errorf("reply order: the upstream expects %d replies for a session that awaits %d", listed, sent)
+	}
+	return nil
+}
+
+func (o *replyOrder) numRepliesFor(s *session) (n int) {
+	for _, run := range o.runs[o.head:] {
+		if run.session == s {
+			n += run.count
+		}
+	}
+	return n
+}
+
+// numSharedRepliesDue returns how many unanswered commands were written, at least in part, to a
+// shared upstream. p may be nil.
+func (p *pendingQueue) numSharedRepliesDue() (n int) {
+	for i := 0; p != nil && p.current+i < p.firstUnsent; i++ {
+		n += oneIf(p.entries[p.current+i].kind != command.LocalReply)
+	}
+	return n
+}
+
+// checkPoolKey checks that a shared upstream has the session's database, protocol and login. It
+// avoids sessionKey, both to be independent of it and because holdfast's own password may change.
+func (l *loop) checkPoolKey(s *session) error {
+	sh := s.sharedState()
+	if sh == nil || s.membership.targetKey != nil {
+		return nil
+	}
+	switch k, identity := &sh.pool.key, s.state.Identity(); {
+	case k.db != s.state.DB():
+		return fmt.Errorf("pool key: a session in database %d shares an upstream in database %d", s.state.DB(), k.db)
+	case (k.proto == 3) != s.state.RESP3():
+		return errors.New("pool key: the shared upstream has another protocol")
+	case k.isClientLogin != (identity != nil) || identity != nil && k.user != identity.User:
+		return errors.New("pool key: the shared upstream has another login")
+	}
+	return nil
+}
+
+// checkWait checks that a waiting session will be retried, and that its commands will expire.
+func (l *loop) checkWait(s *session) error {
+	probe := &s.backend.authProbe
+	switch timed := !s.wait.since.IsZero(); {
+	case s.isWaiting() && !(l.hold.scanScheduled && l.ticksSoon()):
+		return errors.New("deadline: the session waits, but no scan is due within the tick interval")
+	case timed && !s.isWaiting() && s.readPos.batch == nil && !s.closure.closing:
+		return errors.New("deadline: the wait timer runs, but the scan skips the session")
+	case !timed && s.pending != nil && (s.phase == phaseWaiting || s.phase == phaseDialing):
+		return errors.New("deadline: commands wait for an upstream, but the wait timer does not run")
+	case !timed && s.wait.heldBytes != 0:
+		return errors.New("counters: a session that does not wait has held bytes")
+	case s.wait.pool == &probe.sharedPool && !slices.Contains(probe.waiters, s) && !slices.Contains(probe.covered, s):
+		return errors.New("queues: the session waits for an auth probe that does not list it")
+	}
+	return nil
+}
+
+// checkInputWakeUp checks that unprocessed input will be processed. Events are edge-triggered, so
+// the socket will not report that input again.
+func (l *loop) checkInputWakeUp(s *session) error {
+	if n := occurrences(l.ready, s); n != oneIf(s.in.scheduled) {
+		return fmt.Errorf("queues: the session is %d times in the ready list, and scheduled is %t", n, s.in.scheduled)
+	}
+	hasInput := s.in.mayHaveMore || s.in.scanned < len(s.in.buf) || s.in.backlog.size > 0 || s.in.partial == partialDeferred
+	if hasInput && !s.in.scheduled && !s.closure.closing && !s.willResume() {
+		return errors.New("wake-up: the session has unprocessed input, is not scheduled, and waits for nothing")
+	}
+	return nil
+}
+
+// willResume reports whether the session waits for something that schedules it when it happens.
+func (s *session) willResume() bool {
+	switch u := s.upstream; {
+	case s.isWaiting(): // an upstream, or the scan
+	case s.pending != nil || s.midReply() || s.readPos.batch != nil: // a reply
+	case len(s.out.buf) > 0: // room in the client's socket
+	case !s.closure.quiesceStartedAt.IsZero(): // the handover
+	case s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0: // the other loops
+	case u != nil && u.writeBlocked && (u.shared == nil || s.membership.parked): // room in the upstream's socket
+	case u != nil && u.state == upstreamSuspended: // the next View
+	default:
+		return false
+	}
+	return true
+}
+
+// checkPendingWakeUp checks that pending commands will be sent and synthetic replies delivered.
+func (l *loop) checkPendingWakeUp(s *session) error {
+	switch p, u := s.pending, s.upstream; {
+	case p == nil || s.closure.closing:
+	case s.phase == phaseIdle:
+		return errors.New("wake-up: the session has pending commands, but has not requested an upstream")
+	case !s.listener.tunnel && (p.empty() || p.headIsSynthetic()) && !s.midReply() && s.readPos.batch == nil:
+		return errors.New("wake-up: the pending queue is empty or begins with a synthetic reply that could be sent")
+	case u == nil || !u.usable() || s.phase == phaseRetryWait:
+	case p.hasRetries():
+		if p.current == len(p.entries) {
+			return errors.New("wake-up: refused commands await no reply, but no retry is scheduled")
+		}
+	case s.in.scheduled: // the commands that label a spare are sent with the client's next one
+	case len(p.unsent()) > 0 && (u.shared == nil && !u.writeBlocked || u.shared != nil && !s.membership.queued):
+		return errors.New("wake-up: the session has unsent commands, but is neither a writer nor waiting for a full socket")
+	}
+	return nil
+}
+
+// checkOutput checks that buffered output will be released.
+func (l *loop) checkOutput(s *session) error {
+	if s.closure.closing && s.out.size() == 0 {
+		return errors.New("wake-up: a closing session has no output left, but is still open")
+	}
+	q := s.out.unconfirmed
+	if q == nil {
+		return nil
+	}
+	acks, size := s.ackTracker(), 0
+	for i := range q.writes {
+		w := &q.writes[i]
+		if size += w.replyLen + w.trailingLen; w.requestSeq > acks.requestSeq+1 || i > 0 && w.requestSeq < q.writes[i-1].requestSeq {
+			return errors.New("acknowledgement: the writes are not covered by ack requests in order")
+		}
+	}
+	switch {
+	case len(q.writes) == 0 || size != len(q.buf):
+		return errors.New("acknowledgement: the unconfirmed writes do not add up to the buffered replies")
+	case occurrences(acks.sessions, s) != 1:
+		return errors.New("acknowledgement: a session with unconfirmed replies is not listed exactly once")
+	}
+	return nil
+}
+
+// checkReadBatch checks that the batch that a session waits for is in flight.
+func (l *loop) checkReadBatch(s *session) error {
+	b := s.readPos.batch
+	if b == nil {
+		return nil
+	}
+	if r := b.replica; b.session != s || r.upstream == nil || occurrences(r.inFlight[r.head:], b)+occurrences(r.answered, b) != 1 {
+		return errors.New("replica reads: the session waits for a batch that is not in flight exactly once")
+	}
+	return nil
+}
+
+// describe returns the session's state for the message of a failed check, without client data.
+func (s *session) describe() string {
+	text := fmt.Sprintf("session on fd %d: phase %d, pin %v, input %d+%d bytes, mayHaveMore %t, stalled %t, output %d bytes",
+		s.fd, s.phase, s.pin.reason, len(s.in.buf), s.in.backlog.size, s.in.mayHaveMore, s.in.stalled, s.out.size())
+	if p := s.pending; p != nil {
+		text += fmt.Sprintf("; entries: head %d, current %d, firstUnsent %d of %d; log: head %d, current %d, sent %d, firstUnsent %d of %d",
+			p.head, p.current, p.firstUnsent, len(p.entries), p.headOff, p.currentOff, p.sentOff, p.firstUnsentOff, len(p.log))
+	}
+	if s.upstream != nil {
+		text += "; " + s.upstream.describe()
+	}
+	return text
+}

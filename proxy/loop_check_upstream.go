@@ -1,0 +1,182 @@
+package proxy
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// ownsUpstream reports whether u is open in this loop.
+func (l *loop) ownsUpstream(u *upstream) bool {
+	return u.fd < len(l.slots) && l.slots[u.fd].upstream == u
+}
+
+// checkUpstream checks an open upstream according to its use. One that nothing refers to is a
+// leaked descriptor.
+func (l *loop) checkUpstream(fd int, u *upstream) error {
+	switch {
+	case u.fd != fd || l.slots[fd].relay != nil:
+		return fmt.Errorf("descriptors: the upstream is in slot %d, which is not its own", fd)
+	case u.replica != nil:
+		return l.checkReplicaConn(u)
+	case u.control != nil:
+		if u.control.upstream != u || u.control.tracker.control != u.control {
+			return errors.New("descriptors: a control connection is open, but its ack tracker does not use it")
+		}
+		return nil
+	}
+	if err := u.checkView(); err != nil {
+		return err
+	}
+	if n := occurrences(l.upstreams.watched, u); n != oneIf(u.watched) {
+		return fmt.Errorf("queues: the upstream is %d times in the watch list, and watched is %t", n, u.watched)
+	}
+	switch {
+	case u.shared != nil:
+		return l.checkShared(u)
+	case u.session != nil:
+		return l.checkExclusiveUpstream(u)
+	case occurrences(u.backend.spares.upstreams, u)+oneIf(u.backend.authProbe.upstream == u) != 1:
+		return errors.New("descriptors: an unused upstream is not listed exactly once as a spare")
+	}
+	return nil
+}
+
+// checkView checks that an upstream's state agrees with the loop's View.
+func (u *upstream) checkView() error {
+	switch v := u.backend.view; {
+	case u.usable() && (u.view != v || !v.Serving()):
+		return errors.New("superseded View: the upstream is usable, but not under the loop's serving View")
+	case u.state == upstreamSuspended && v.Serving() && v == u.backend.master.tracker.View():
+		return errors.New("wake-up: the upstream is still suspended under a serving View")
+	}
+	return nil
+}
+
+func (l *loop) checkExclusiveUpstream(u *upstream) error {
+	switch s := u.session; {
+	case s.upstream != u || s.phase == phaseClosed:
+		return errors.New("descriptors: an exclusive upstream is open, but its session has left it")
+	case u.state == upstreamDead:
+		return errors.New("descriptors: a dead exclusive upstream is still open")
+	case u.readPending && u.state < upstreamClosedByNode && !s.in.scheduled && !(u.throttled && len(s.out.buf) > 0):
+		return errors.New("wake-up: the upstream may have unread replies, but its client is neither scheduled nor slow")
+	}
+	return nil
+}
+
+func (l *loop) checkShared(u *upstream) error {
+	sh := u.shared
+	for i, s := range sh.members {
+		if s.upstream != u || s.membership.index != i {
+			return errors.New("membership: a member of the shared upstream has left it or is listed twice")
+		}
+	}
+	for _, run := range sh.replyOrder.runs[sh.replyOrder.head:] {
+		if run.session == nil || run.count <= 0 {
+			return errors.New("reply order: a run is empty or has no owner")
+		}
+	}
+	switch {
+	case u.backend.sharedPools[sh.pool.key] != sh.pool || occurrences(sh.pool.upstreams, u) != 1:
+		return errors.New("membership: the shared upstream is not listed exactly once in a pool of its backend")
+	case sh.orderCheckOwner != nil && sh.orderCheckOwner.upstream != u:
+		return errors.New("reply order: the session that carries the order check has left")
+	case sh.flushScheduled != slices.Contains(l.upstreams.flushQueue, u):
+		return errors.New("queues: flushScheduled disagrees with the flush queue")
+	}
+	return l.checkSharedWakeUp(u)
+}
+
+// checkSharedWakeUp checks that a shared upstream will be read, written and watched as needed.
+func (l *loop) checkSharedWakeUp(u *upstream) error {
+	sh := u.shared
+	slow := sh.slowClient
+	awaitsClient := u.throttled && slow != nil && slow.upstream == u && (len(slow.out.buf) > 0 || slow.in.scheduled)
+	switch {
+	case u.readPending && u.state < upstreamClosedByNode && !awaitsClient && !slices.Contains(l.upstreams.readQueue, u):
+		return errors.New("wake-up: the shared upstream may have unread replies, but is neither queued nor throttled for a slow client")
+	case sh.flushScheduled:
+	case u.usable() && !u.writeBlocked && len(sh.writers)+len(sh.orphanedBytes) > 0:
+		return errors.New("wake-up: the shared upstream has unsent commands, but its socket is not full")
+	case !sh.replyOrder.empty() && !u.watched:
+		return errors.New("wake-up: the shared upstream expects replies, but is not watched for stalls")
+	}
+	return nil
+}
+
+// checkPools checks that the upstreams listed by a backend are open and used as listed.
+func (l *loop) checkPools(backend *backend) error {
+	for _, pool := range backend.sharedPools {
+		if pool.dialing && l.hold.activeDials == 0 {
+			return errors.New("dials: a shared pool is marked as dialing, but no dial is in progress")
+		}
+		for _, u := range pool.upstreams {
+			if !l.ownsUpstream(u) || u.shared == nil || u.shared.pool != pool {
+				return errors.New("membership: a shared pool lists an upstream that is closed or not its own")
+			}
+		}
+	}
+	for _, u := range backend.spares.upstreams {
+		if !l.ownsUpstream(u) || !u.isSpare() || !u.usable() {
+			return errors.New("membership: a spare is closed, in use or not usable")
+		}
+	}
+	switch probe := &backend.authProbe; {
+	case probe.dialing && l.hold.activeDials == 0:
+		return errors.New("dials: the auth probe is marked as dialing, but no dial is in progress")
+	case probe.upstream != nil && !l.ownsUpstream(probe.upstream):
+		return errors.New("descriptors: the auth probe waits for a closed upstream")
+	}
+	return nil
+}
+
+// checkAckTracker checks that unconfirmed writes and ack requests will complete or time out.
+func (l *loop) checkAckTracker(acks *ackTracker) error {
+	for _, s := range acks.sessions {
+		if s.phase != phaseClosed && s.out.unconfirmed == nil {
+			return errors.New("acknowledgement: a listed session has no unconfirmed replies")
+		}
+	}
+	switch cc := acks.control; {
+	case (len(acks.sessions) > 0 || acks.requestInFlight()) && !l.ticksSoon() && l.numSessions > 0:
+		return errors.New("deadline: writes await acknowledgement, but no tick is due within the tick interval")
+	case acks.requestInFlight() && cc == nil:
+		return errors.New("acknowledgement: a request is in flight without a control connection")
+	case cc != nil && (cc.upstream == nil && l.hold.activeDials == 0 || cc.upstream != nil && !l.ownsUpstream(cc.upstream)):
+		return errors.New("acknowledgement: the control connection is neither open nor being dialed")
+	}
+	return nil
+}
+
+// checkReplicaConn checks that the batches on a replica connection will be written, read and
+// watched.
+func (l *loop) checkReplicaConn(u *upstream) error {
+	r := u.replica
+	if r.upstream != u || r.head > len(r.inFlight) {
+		return errors.New("replica reads: an open connection is not in use, or its cursor is out of range")
+	}
+	for _, b := range r.inFlight[r.head:] {
+		if b != nil && (b.replica != r || b.answered >= b.count || b.session != nil && b.session.readPos.batch != b) {
+			return errors.New("replica reads: a batch in flight is complete, or its session does not wait for it")
+		}
+	}
+	switch {
+	case occurrences(l.replicas.active, r) != oneIf(r.active) || occurrences(l.replicas.flushQueue, r) != oneIf(r.flushScheduled):
+		return errors.New("queues: the flags of a replica connection disagree with the router's lists")
+	case !r.isIdle() && !r.active:
+		return errors.New("wake-up: a replica connection expects replies, but is not watched for stalls")
+	case r.flushScheduled:
+	case len(r.out) > 0 && !u.writeBlocked:
+		return errors.New("wake-up: a replica connection has unsent commands, but its socket is not full")
+	case len(r.answered) > 0 && r.isIdle():
+		return errors.New("wake-up: answered batches wait for an offset that was not queried")
+	}
+	return nil
+}
+
+// describe returns the upstream's state for the message of a failed check.
+func (u *upstream) describe() string {
+	return fmt.Sprintf("upstream on fd %d to %s: state %d, View %d of %d, shared %t, writeBlocked %t, readPending %t, throttled %t",
+		u.fd, u.view.Master, u.state, u.view.Seq, u.backend.view.Seq, u.shared != nil, u.writeBlocked, u.readPending, u.throttled)
+}
