@@ -18,6 +18,16 @@ func (c *Conn) get(args []string) string {
 	}
 }
 
+func (c *Conn) mget(args []string) string {
+	values := make([]string, len(args)-1)
+	for i := range values {
+		if values[i] = c.get(args[i:]); values[i] == errWrongType {
+			values[i] = c.null()
+		}
+	}
+	return array(values...)
+}
+
 func (c *Conn) set(args []string) string {
 	var nx, xx, get bool
 	for _, option := range args[3:] {

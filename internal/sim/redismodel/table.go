@@ -19,7 +19,7 @@ var handlers = map[string]handler{
 	"client|setinfo": (*Conn).setInfo, "client|reply": (*Conn).clientReply, "client|kill": (*Conn).clientKill,
 	"client|unblock": (*Conn).clientUnblock, "client|pause": (*Conn).clientPause, "client|unpause": (*Conn).clientUnpause,
 
-	"get": (*Conn).get, "set": (*Conn).set, "del": (*Conn).del, "incr": (*Conn).incr, "getdel": (*Conn).getdel,
+	"get": (*Conn).get, "mget": (*Conn).mget, "set": (*Conn).set, "del": (*Conn).del, "incr": (*Conn).incr, "getdel": (*Conn).getdel,
 	"rpush": (*Conn).rpush, "lpop": (*Conn).lpop, "llen": (*Conn).llen, "lrange": (*Conn).lrange, "blpop": (*Conn).blpop,
 	"dbsize": (*Conn).dbsize, "scan": (*Conn).scan,
 
