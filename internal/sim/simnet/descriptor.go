@@ -174,8 +174,13 @@ func Addresses(fd int) (local, remote netip.AddrPort) {
 	return local, remote
 }
 
-// ShutdownWrite is shutdown(2) with SHUT_WR.
-func ShutdownWrite(fd int) { withSocket(fd, (*Socket).CloseWrite) }
+// ShutdownWrite is shutdown(2) with SHUT_WR. Like any change of state, it causes an event.
+func ShutdownWrite(fd int) {
+	withSocket(fd, func(s *Socket) {
+		s.CloseWrite()
+		s.ready()
+	})
+}
 
 // ResetOnClose sets SO_LINGER to 0.
 func ResetOnClose(fd int) { withSocket(fd, func(s *Socket) { s.resetOnClose = true }) }
