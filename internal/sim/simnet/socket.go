@@ -268,7 +268,7 @@ func (s *Socket) keepalive() {
 }
 
 func (s *Socket) fail(err syscall.Errno) {
-	if s.broken {
+	if s.broken || s.eof && s.finSent { // after both FINs, the connection no longer exists
 		return
 	}
 	if s.eof && err == syscall.ECONNRESET {
