@@ -186,7 +186,12 @@ func ShutdownWrite(fd int) {
 func ResetOnClose(fd int) { withSocket(fd, func(s *Socket) { s.resetOnClose = true }) }
 
 // SetUserTimeout sets TCP_USER_TIMEOUT.
-func SetUserTimeout(fd int, d time.Duration) { withSocket(fd, func(s *Socket) { s.userTimeout = d }) }
+func SetUserTimeout(fd int, d time.Duration) {
+	withSocket(fd, func(s *Socket) {
+		s.userTimeout = d
+		s.send()
+	})
+}
 
 // Listener is one process's descriptor of a listening socket.
 type Listener struct {

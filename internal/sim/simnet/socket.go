@@ -47,6 +47,8 @@ type Socket struct {
 	retransmits int
 	stuckSince  time.Duration // valid while lost is true
 	lost        bool          // the last transmission did not arrive
+	progressAt  time.Duration // when data last arrived at the peer, or was written while out was empty
+	watching    bool          // a call of checkWindow is scheduled
 
 	resetOnClose bool
 	userTimeout  time.Duration
@@ -114,6 +116,9 @@ func (s *Socket) Write(b []byte) (int, syscall.Errno) {
 		if n == 0 {
 			return 0, syscall.EAGAIN
 		}
+	}
+	if len(s.out) == 0 {
+		s.progressAt = s.net.Now()
 	}
 	s.out = append(s.out, b[:n]...)
 	s.send()
@@ -192,6 +197,28 @@ func (s *Socket) send() {
 		s.sending = true
 		s.net.After(s.latency(), s.transmit)
 	}
+	if !s.watching {
+		s.checkWindow()
+	}
+}
+
+// checkWindow applies the user timeout to a peer that does not read, as Linux does since 5.11.
+func (s *Socket) checkWindow() {
+	s.watching = s.userTimeout > 0 && len(s.out) > 0 && !s.sending && !s.broken && s.window() == 0
+	if !s.watching {
+		return
+	}
+	s.net.After(s.progressAt+s.userTimeout-s.net.Now(), func() {
+		if len(s.out) > 0 && !s.sending && s.window() == 0 && s.net.Now() >= s.progressAt+s.userTimeout {
+			s.timeOut()
+		}
+		s.checkWindow()
+	})
+}
+
+func (s *Socket) timeOut() {
+	s.fail(syscall.ETIMEDOUT)
+	s.net.After(keepaliveInterval, s.peer.keepalive)
 }
 
 // transmit delivers a segment. Its acknowledgement takes no time.
@@ -216,7 +243,7 @@ func (s *Socket) transmit() {
 	if n > 1 && s.rand.OneIn(s.net.opts.SplitOneIn) {
 		n = 1 + s.rand.IntN(n-1)
 	}
-	p.in = append(p.in, s.out[:n]...)
+	p.in, s.progressAt = append(p.in, s.out[:n]...), s.net.Now()
 	s.out = s.out[:copy(s.out, s.out[n:])]
 	switch {
 	case len(s.out) > 0 && (s.window() > 0 || !s.resetting):
@@ -251,8 +278,7 @@ func (s *Socket) retransmit() {
 		s.out, s.resetting, s.broken = nil, false, true
 		s.net.After(keepaliveInterval, s.peer.keepalive)
 	case wait <= 0 || s.retransmits > maxRetransmits:
-		s.fail(syscall.ETIMEDOUT)
-		s.net.After(keepaliveInterval, s.peer.keepalive)
+		s.timeOut()
 	default:
 		s.net.After(wait, s.transmit)
 	}
