@@ -132,8 +132,9 @@ func (p *Poller) Wait(block bool) []Event {
 
 func (p *Poller) collect() {
 	p.events = p.events[:0]
-	batch := p.ready[:min(len(p.ready), maxBatch)]
-	for _, w := range batch {
+	taken := 0
+	for ; taken < len(p.ready) && len(p.events) < maxBatch; taken++ {
+		w := p.ready[taken]
 		if w.queued = false; w.removed {
 			continue
 		}
@@ -141,7 +142,7 @@ func (p *Poller) collect() {
 			p.events = append(p.events, Event{events, int32(w.fd), int32(w.gen)})
 		}
 	}
-	p.ready = slices.Delete(p.ready, 0, len(batch))
+	p.ready = slices.Delete(p.ready, 0, taken)
 }
 
 func (p *Poller) maybeStall() {
