@@ -122,7 +122,9 @@ func (c *conn) resume() {
 func (c *conn) await(op string, w *waiter, try func() bool) error {
 	c.net.mu.Lock()
 	defer c.net.mu.Unlock()
+	defer func() { w.waiting = false }()
 	for {
+		w.waiting = true // before try, which may release the mutex
 		left := time.Until(w.deadline)
 		switch {
 		case c.closed:
@@ -136,7 +138,6 @@ func (c *conn) await(op string, w *waiter, try func() bool) error {
 		if !w.deadline.IsZero() {
 			timeout = c.net.After(left, c.resume)
 		}
-		w.waiting = true
 		c.net.park(w.resume)
 		timeout.Stop()
 	}
