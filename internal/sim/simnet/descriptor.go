@@ -174,14 +174,24 @@ func Addresses(fd int) (local, remote netip.AddrPort) {
 	return local, remote
 }
 
-// ShutdownWrite is shutdown(2) with SHUT_WR.
-func ShutdownWrite(fd int) { withSocket(fd, (*Socket).CloseWrite) }
+// ShutdownWrite is shutdown(2) with SHUT_WR. Like any change of state, it causes an event.
+func ShutdownWrite(fd int) {
+	withSocket(fd, func(s *Socket) {
+		s.CloseWrite()
+		s.ready()
+	})
+}
 
 // ResetOnClose sets SO_LINGER to 0.
 func ResetOnClose(fd int) { withSocket(fd, func(s *Socket) { s.resetOnClose = true }) }
 
 // SetUserTimeout sets TCP_USER_TIMEOUT.
-func SetUserTimeout(fd int, d time.Duration) { withSocket(fd, func(s *Socket) { s.userTimeout = d }) }
+func SetUserTimeout(fd int, d time.Duration) {
+	withSocket(fd, func(s *Socket) {
+		s.userTimeout = d
+		s.send()
+	})
+}
 
 // Listener is one process's descriptor of a listening socket.
 type Listener struct {
