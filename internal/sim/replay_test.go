@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"reflect"
 	"runtime"
 	"strings"
@@ -122,6 +123,28 @@ func TestSeedDecidesRaces(t *testing.T) {
 	}
 }
 
+// Hash keys and addresses differ only between processes.
+func TestRacesAreEqualInAnotherProcess(t *testing.T) {
+	const childEnv = "HOLDFAST_TEST_PRINT_RACES"
+	requireReplayable(t)
+	orders := map[string]string{}
+	for name, race := range races {
+		orders[name] = runRace(t, 1, race, func() {})
+	}
+	if os.Getenv(childEnv) != "" {
+		fmt.Println(orders)
+		return
+	}
+	t.Setenv(childEnv, "1")
+	out, err := exec.Command(thisSimulator(t).Binary, "-force-replay", "-test.run=^"+t.Name()+"$").Output()
+	if err != nil || !strings.Contains(string(out), fmt.Sprint(orders)) {
+		t.Errorf("got\n%v\nbut in another process (error: %v)\n%s", orders, err, out)
+	}
+}
+
+//lint:ignore U1000 it keeps allocations from being optimized away
+var garbage string
+
 func TestRealTimeDoesNotReorderGoroutines(t *testing.T) {
 	requireReplayable(t)
 	race := func(record func(any)) {
@@ -141,7 +164,7 @@ func TestRealTimeDoesNotReorderGoroutines(t *testing.T) {
 	for name, slow := range map[string]func(){
 		"computing and allocating": func() {
 			for range 20000 {
-				strings.ToUpper(strings.Repeat("x", 500))
+				garbage = strings.ToUpper(strings.Repeat("x", 500))
 			}
 		},
 		"system calls": func() {

@@ -63,11 +63,21 @@ func simulationRand(now int64, choice int) uint64 {
 
 func hashKey(typ *abi.MapType, key unsafe.Pointer, seed uintptr) uintptr {
 	hash := typ.Hasher(key, seed) // panics if the key is not comparable
-	if kind := typ.Key.Kind(); kind == abi.Pointer || kind == abi.Chan || kind == abi.Interface {
+	if hasAddressKeys(typ) {
 		return 0
 	}
 	return hash
 }
+
+func hasAddressKeys(typ *abi.MapType) bool {
+	kind := typ.Key.Kind()
+	return kind == abi.Pointer || kind == abi.Chan || kind == abi.Interface
+}
+`},
+	{"internal/runtime/maps/table.go", "func (t *table) split(typ *abi.MapType, m *Map) {\n", `func (t *table) split(typ *abi.MapType, m *Map) {
+	if hasAddressKeys(typ) {
+		fatal("too many pointer or interface keys in a map for the simulator; see internal/sim/simbuild/runtime.go")
+	}
 `},
 
 	// A goroutine in a bubble runs until it blocks, and keeps its P during a system call.

@@ -12,10 +12,11 @@ const (
 	maxMemory    = 2 << 30  // a run that allocates without end crashes here, and spares the machine
 )
 
-var (
-	editedRuntime string // package simbuild sets it with the linker
-	runtimeSeed   uint64 // the edited runtime reads it
-)
+// Package simbuild sets editedRuntime with the linker.
+var editedRuntime string
+
+//lint:ignore U1000 the edited runtime reads it
+var runtimeSeed uint64
 
 // Replayable reports whether equal seeds give equal runs. That needs a binary from package simbuild.
 func Replayable() bool { return editedRuntime != "" }
