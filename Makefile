@@ -67,7 +67,7 @@ format:
 	[ -z "$$unformatted" ] || { echo "not formatted (gofmt -w):"; echo "$$unformatted"; exit 1; }
 
 # The packages that have files with the build tag sim.
-SIM_PACKAGES := ./internal/sim ./proxy ./proxy/internal/sys ./sentinel
+SIM_PACKAGES := ./internal/sim/... ./proxy ./proxy/internal/sys ./sentinel
 
 vet:
 	go vet -tags containers ./...

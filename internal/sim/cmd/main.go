@@ -52,7 +52,7 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		if fault != nil {
 			s.Binary, s.Fault = filepath.Join(dir, "planted"), fault.Name
 		}
-		return s, simbuild.Build(ctx, s.Binary, fault)
+		return s, simbuild.Build(ctx, simbuild.Package, s.Binary, fault)
 	}
 
 	var fault *simbuild.Fault

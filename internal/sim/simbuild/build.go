@@ -23,8 +23,8 @@ type Edit struct{ File, Old, New string }
 
 var warnOnce sync.Once
 
-// Build writes the simulator to the file binary. The fault may be nil.
-func Build(ctx context.Context, binary string, fault *Fault) error {
+// Build writes the tests of pkg, which is Package or one below it, to the file binary. The fault may be nil.
+func Build(ctx context.Context, pkg, binary string, fault *Fault) error {
 	env, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMOD").Output()
 	if err != nil {
 		return fmt.Errorf("go env: %w", err)
@@ -63,7 +63,7 @@ func Build(ctx context.Context, binary string, fault *Fault) error {
 
 	// With -trimpath, the build cache depends on the contents of the overlay and not on dir.
 	cmd := exec.CommandContext(ctx, filepath.Join(goRoot, "bin", "go"), "test", "-c", "-vet=off", "-trimpath", "-tags=sim",
-		"-ldflags="+linkerFlags, "-overlay="+overlay, "-o", binary, Package)
+		"-ldflags="+linkerFlags, "-overlay="+overlay, "-o", binary, pkg)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+goRoot, "GOTOOLCHAIN=local")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("the simulator does not compile: %w\n%s", err, out)

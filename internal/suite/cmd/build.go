@@ -21,10 +21,14 @@ import (
 type pkg struct {
 	ImportPath, Dir           string
 	TestGoFiles, XTestGoFiles []string
+	IgnoredGoFiles            []string
 }
 
-// isSimulator reports whether the package's tests need their own build tag and runtime.
-func (p pkg) isSimulator() bool { return p.ImportPath == simbuild.Package }
+// hasSimTests reports whether the package has tests that need the build tag sim.
+func (p pkg) hasSimTests() bool {
+	return strings.HasPrefix(p.ImportPath+"/", simbuild.Package+"/") &&
+		slices.ContainsFunc(p.IgnoredGoFiles, func(name string) bool { return strings.HasSuffix(name, "_test.go") })
+}
 
 // builder builds holdfast and the test binaries into dir.
 type builder struct{ dir string }
@@ -47,21 +51,29 @@ type packageTests struct {
 
 // buildAndList builds the test binaries that a plan needs and lists their tests.
 func (b *builder) buildAndList(ctx context.Context, patterns []string, testPlan plan) ([]packageTests, error) {
-	packages, err := listPackages(ctx, patterns)
+	listed, err := listPackages(ctx, patterns)
 	if err != nil {
 		return nil, err
 	}
-	ordinary := slices.DeleteFunc(slices.Clone(packages), pkg.isSimulator)
+	var packages, simulated []pkg
+	for _, p := range listed {
+		if testPlan.simulator && p.hasSimTests() {
+			simulated = append(simulated, p)
+		} else if len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 {
+			packages = append(packages, p)
+		}
+	}
 	for _, race := range []bool{false, true} {
-		if err := b.build(ctx, testPlan.packagesToBuild(race, ordinary), race); err != nil {
+		if err := b.build(ctx, testPlan.packagesToBuild(race, packages), race); err != nil {
 			return nil, err
 		}
 	}
-	if i := slices.IndexFunc(packages, pkg.isSimulator); i < 0 || !testPlan.simulator {
-		packages = ordinary
-	} else if err := simbuild.Build(ctx, b.testBinary(packages[i], false), nil); err != nil {
-		return nil, err
+	for _, p := range simulated {
+		if err := simbuild.Build(ctx, p.ImportPath, b.testBinary(p, false), nil); err != nil {
+			return nil, err
+		}
 	}
+	packages = append(packages, simulated...)
 	all := make([]packageTests, len(packages))
 	err = inParallel(len(packages), func(i int) error {
 		names, err := output(b.newJob(packages[i], "", testPlan.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
@@ -91,9 +103,8 @@ func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {
 	})
 }
 
-// listPackages returns the packages that have tests.
 func listPackages(ctx context.Context, patterns []string) (packages []pkg, err error) {
-	args := append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles"}, patterns...)
+	args := append([]string{"list", "-json=ImportPath,Dir,TestGoFiles,XTestGoFiles,IgnoredGoFiles"}, patterns...)
 	out, err := output(exec.CommandContext(ctx, "go", args...))
 	if err != nil {
 		return nil, err
@@ -105,7 +116,7 @@ func listPackages(ctx context.Context, patterns []string) (packages []pkg, err e
 			return packages, nil
 		case err != nil:
 			return nil, fmt.Errorf("go list: %w", err)
-		case len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 || p.isSimulator():
+		default:
 			packages = append(packages, p)
 		}
 	}

@@ -24,7 +24,7 @@ type plan struct {
 	suite     string
 	first     variant
 	repeats   []variant
-	simulator bool // also run the tests of internal/sim
+	simulator bool // also run the tests with the build tag sim
 }
 
 var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}, simulator: true}
