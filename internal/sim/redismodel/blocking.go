@@ -47,6 +47,12 @@ func (c *Conn) unblock() {
 	}
 }
 
+// retry processes a postponed command again.
+func (c *Conn) retry() {
+	c.postponed = c.block.args
+	c.unblock()
+}
+
 // complete ends a blocked command that has run.
 func (c *Conn) complete(reply string, e *Entry) {
 	args := c.block.args
@@ -138,22 +144,29 @@ func (c *Conn) clientUnblock(args []string) string {
 	case !ok:
 		return errNotInteger
 	}
-	for _, target := range c.node.blockedBy(blockedByPop, blockedByWait) {
-		if target.ID != id {
-			continue
-		}
-		if how == "timeout" {
-			tx := c.node.tx // the target's command is not part of this transaction
-			c.node.tx = 0
-			target.timeOut()
-			c.node.tx = tx
-		} else {
-			target.unblock()
-			target.reply(errUnblocked)
-		}
-		return integer(1)
+	n := c.node
+	at := slices.IndexFunc(n.blocked, func(other *Conn) bool { return other.ID == id })
+	if at < 0 {
+		return integer(0)
 	}
-	return integer(0)
+	switch target := n.blocked[at]; {
+	case target.block.reason == blockedByPause:
+		if how == "timeout" || n.version.major >= 8 { // with TIMEOUT, Redis 7.0 crashes
+			return integer(0)
+		}
+		// Redis 7.0 replies with the error and still runs the command after the pause.
+		target.retry()
+		target.reply(errUnblocked)
+	case how == "timeout":
+		tx := n.tx // the target's command is not part of this transaction
+		n.tx = 0
+		target.timeOut()
+		n.tx = tx
+	default:
+		target.unblock()
+		target.reply(errUnblocked)
+	}
+	return integer(1)
 }
 
 // parseMilliseconds parses the timeout of WAIT or CLIENT PAUSE.
@@ -185,8 +198,7 @@ func (n *Node) paused() bool { return n.pausedUntil != 0 }
 func (n *Node) unpause() {
 	n.pausedUntil = 0
 	for _, c := range n.blockedBy(blockedByPause) {
-		c.postponed = c.block.args
-		c.unblock()
+		c.retry()
 	}
 	if n.link != nil {
 		n.link.schedule(0)

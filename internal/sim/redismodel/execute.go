@@ -26,7 +26,9 @@ func (c *Conn) process(args []string) {
 	case f&mayReplicate != 0 && n.paused():
 		c.startBlocking(&block{reason: blockedByPause, args: args}, 0)
 	case c.tx != nil && f&notQueued == 0:
-		c.tx.queue, c.tx.flags = append(c.tx.queue, r), c.tx.flags|f
+		if !c.tx.failed && !c.watchFailed {
+			c.tx.queue, c.tx.flags = append(c.tx.queue, r), c.tx.flags|f
+		}
 		c.reply("+QUEUED\r\n")
 	default:
 		if d := c.scriptTime(r); d > 0 {
@@ -101,7 +103,8 @@ func (c *Conn) call(r request) string {
 	n := c.node
 	before := n.changeCount
 	reply := r.run(c, r.args)
-	if c.block == nil && reply != errNoScript && reply != errExecAbort {
+	refused := n.changeCount == before && (reply == errNoScript || reply == errMasterDown || reply == errExecAbort)
+	if c.block == nil && !refused {
 		c.report(r.args, reply, choose(n.changeCount > before, n.Last(), nil))
 	}
 	return reply

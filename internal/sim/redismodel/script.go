@@ -70,6 +70,9 @@ func (c *Conn) eval(args []string) string {
 	if !s.bySHA {
 		c.node.scripts[SHA(s.body)] = s.body
 	}
+	if c.node.stale() {
+		return errMasterDown
+	}
 	if text, ok := strings.CutPrefix(s.code, "return redis.error_reply('"); ok { // holdfast sends this
 		return "-" + strings.TrimSuffix(text, "')") + "\r\n"
 	}
@@ -99,8 +102,6 @@ func (c *Conn) eval(args []string) string {
 func (c *Conn) callFromScript(s scriptCall, args ...string) string {
 	n, cmd := c.node, c.node.version.commands[args[0]]
 	switch {
-	case n.stale():
-		return failure("Can not execute the command on a stale replica")
 	case cmd.flags&writes == 0:
 	case s.readOnly:
 		return failure("Write commands are not allowed from read-only scripts.")

@@ -79,9 +79,13 @@ func (c *Conn) hello(args []string) string {
 			"AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time\r\n"
 	}
 	c.Name, c.Proto = name, int(proto)
+	var modules []string
+	if n.version.major >= 8 {
+		modules = append(modules, c.pairs(bulk("name"), bulk("vectorset"), bulk("ver"), integer(1), bulk("path"), bulk(""), bulk("args"), array()))
+	}
 	return c.pairs(bulk("server"), bulk("redis"), bulk("version"), bulk(n.version.number), bulk("proto"), integer(proto),
 		bulk("id"), integer(c.ID), bulk("mode"), bulk("standalone"),
-		bulk("role"), bulk(choose(n.IsMaster(), "master", "replica")), bulk("modules"), array())
+		bulk("role"), bulk(choose(n.IsMaster(), "master", "replica")), bulk("modules"), array(modules...))
 }
 
 func (c *Conn) whoami([]string) string { return bulk(c.User) }
