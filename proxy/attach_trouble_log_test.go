@@ -131,7 +131,7 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
 		{ln.Addr().String(), upstreamTLSForCA(t, expiredCA), false, "is valid from"},
 	} {
-		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.tlsConfig, Key: "redis.tls"}}
+		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.tlsConfig, Key: "redis.tls", Dial: new(net.Dialer).DialContext}}
 		attempt := func() string {
 			req := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
 			err := p.connect(req, &dialResult{fd: -1})

@@ -45,7 +45,7 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	case "maxclients":
 		return because(nodeFull)
 	case "state":
-		return c.stateRefused || because(outage) && anyPending(func(cmd *command) bool { return cmd.kind == kindState || cmd.kind == kindMulti })
+		return c.stateRefused || because(outage) && anyPending((*command).setsState)
 	case "server":
 		return because(connsKilled)
 	case "drain", "drain_deadline":

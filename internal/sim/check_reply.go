@@ -138,7 +138,7 @@ func (w *world) checkError(cmd *command, frame string) {
 	} else {
 		w.checkNotExecuted(cmd)
 	}
-	switch setsState := cmd.kind == kindState || cmd.kind == kindMulti; {
+	switch setsState := cmd.setsState(); {
 	case setsState && (code == "MASTERDOWN" || code == "UNCERTAIN") && !c.tunnel():
 		c.stateRefused = true
 	case setsState, code == "NOAUTH":

@@ -56,7 +56,7 @@ func (w *world) checkWait(cmd *command) {
 
 // transferTime is how long the traffic of other clients may delay a command.
 func (w *world) transferTime() time.Duration {
-	if w.network.LoopBuffer == 64 {
+	if w.network.LoopBuffer == 100 {
 		return 400 * ms
 	}
 	return 0

@@ -102,6 +102,11 @@ func (cmd *command) hasToken() bool { return cmd.kind <= kindPop }
 
 func (cmd *command) writes() bool { return cmd.kind == kindWrite || cmd.kind == kindPop }
 
+// setsState reports whether holdfast treats the command as one that may change the connection.
+func (cmd *command) setsState() bool {
+	return cmd.kind == kindState || cmd.kind == kindMulti || cmd.args[0] == "CLIENT"
+}
+
 // queued reports whether the command is between MULTI and EXEC.
 func (cmd *command) queued() bool { return cmd.tx != nil && cmd.hasToken() }
 
@@ -185,16 +190,17 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 	if to.Port() != redisPort {
 		return
 	}
-	if w.scanners[s] == nil {
-		w.scanners[s] = &tokenScanner{}
+	from := s.LocalAddr()
+	if w.scanners[from] == nil {
+		w.scanners[from] = &tokenScanner{}
 	}
-	w.scanners[s].scan(b, func(id int) {
+	w.scanners[from].scan(b, func(id int) {
 		if id >= len(w.commands) {
 			return
 		}
 		cmd, n := w.commands[id], w.findNode(func(n *node) bool { return n.Host.IP == to.Addr() })
 		if w.net.Tracing() {
-			w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, s.LocalAddr().Port())
+			w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, from.Port())
 		}
 		w.checkSend(p, cmd, n)
 		if cmd.sends++; cmd.sends == 1 {

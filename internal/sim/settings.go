@@ -46,7 +46,7 @@ func chooseSettings(seed uint64) settings {
 	r := simnet.NewRand(seed, "settings")
 	s := settings{
 		network: simnet.Options{Seed: seed, Latency: simnet.Pick(r, 50*time.Microsecond, 300*time.Microsecond, ms), SplitOneIn: simnet.Pick(r, 0, 3, 10),
-			LoopBuffer: simnet.Pick(r, 64, 512, 16<<10, 0, 0), LateOneIn: simnet.Pick(r, 0, 30, 300), LateBy: 2 * ms},
+			LoopBuffer: simnet.Pick(r, 100, 512, 16<<10, 0, 0), LateOneIn: simnet.Pick(r, 0, 30, 300), LateBy: 2 * ms},
 		redis: redismodel.Options{SyncDelay: simnet.Pick(r, 0, 100*ms, 600*ms), LoadTime: simnet.Pick(r, ms, 50*ms, 400*ms)},
 		sentinel: sentinelmodel.Options{Name: masterName, DownAfter: simnet.Pick(r, 500*ms, time.Second, 3*time.Second), FailoverTimeout: simnet.Pick(r, 2*time.Second, 4*time.Second),
 			Period: simnet.Pick(r, 200*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 300*ms, 300*ms, 2*time.Second)},

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"net/netip"
 	"slices"
 	"strconv"
 	"time"
@@ -39,7 +40,7 @@ type world struct {
 	applications []*application
 	clients      map[string]*client // by local address
 	commands     []*command         // by id
-	scanners     map[*simnet.Socket]*tokenScanner
+	scanners     map[netip.AddrPort]*tokenScanner
 	executions   int
 	failovers    []*failover
 
@@ -63,7 +64,7 @@ type node struct {
 
 func newWorld(n *simnet.Net, s settings) *world {
 	w := &world{settings: s, net: n, rand: n.Rand("world"), result: Result{Seed: s.network.Seed, Counts: map[string]int{"failovers": 0, "replies": 0}},
-		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}, scanners: map[*simnet.Socket]*tokenScanner{}}
+		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}, scanners: map[netip.AddrPort]*tokenScanner{}}
 	w.disturbances.net = n
 	n.OnMisuse = func(text string) { w.violate("system-calls", "%s", text) }
 	s.trace(n)

@@ -57,6 +57,7 @@ var current *Net
 // Run calls body with a new network, in simulated time. All goroutines must have exited when body
 // returns. Only one network can run at a time.
 func Run(t *testing.T, opts Options, body func(*Net)) {
+	prepareRuntime(opts.Seed)
 	synctest.Test(t, func(*testing.T) {
 		n := &Net{opts: opts, start: time.Now(), hosts: map[string]*Host{}, cut: map[[2]*Host]bool{},
 			files: make([]*file, firstDescriptor), kick: make(chan struct{}, 1), alarm: time.NewTimer(0)}
