@@ -22,13 +22,13 @@ const (
 // failover is what the checks know about one failover.
 type failover struct {
 	*sentinelmodel.Failover
-	w                     *world
-	electedAt, promotedAt time.Duration     // promotedAt is never until then
-	oldTerm               int               // of the old master
-	inSync                []*node           // the replicas that followed the old master at the election
-	kept                  *redismodel.Entry // the newest write that the new master had at its promotion
-	missedEvents, spoiled bool              // set when the failover ends; see sawEvents and clean
-	end                   func(time.Duration)
+	w                                 *world
+	electedAt, promotedAt, switchedAt time.Duration     // never until then
+	oldTerm                           int               // of the old master
+	inSync                            []*node           // the replicas that followed the old master at the election
+	kept                              *redismodel.Entry // the newest write that the new master had at its promotion
+	missedEvents, spoiled             bool              // set when the failover ends; see sawEvents and clean
+	end                               func(time.Duration)
 }
 
 // onStage records the progress of a failover.
@@ -37,7 +37,7 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	i := slices.IndexFunc(w.failovers, func(f *failover) bool { return f.Failover == model })
 	if i < 0 {
 		old := model.Old.(*node)
-		f := &failover{Failover: model, w: w, electedAt: now, promotedAt: never, oldTerm: old.term, end: w.disturb(failingOver)}
+		f := &failover{Failover: model, w: w, electedAt: now, promotedAt: never, switchedAt: never, oldTerm: old.term, end: w.disturb(failingOver)}
 		for _, n := range w.nodes {
 			if n.follows(old) && old.IsMaster() {
 				f.inSync = append(f.inSync, n)
@@ -54,6 +54,7 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 		f.promotedAt, f.kept = now, promoted.Last()
 		w.checkPromotion(f)
 	case sentinelmodel.Switched:
+		f.switchedAt = now
 		w.count("failovers")
 		if !f.Planned {
 			w.count("failovers after a crash")
@@ -72,10 +73,15 @@ func (f *failover) sawEvents() bool {
 	return !f.missedEvents && !f.w.disturbed(eventsLost|partitioned, f.electedAt)
 }
 
+// exceedsFence reports whether the failover has outlasted failover.fence_timeout.
+func (f *failover) exceedsFence() bool {
+	return min(f.switchedAt, f.w.net.Now())-f.electedAt >= time.Duration(f.w.holdfasts[0].current.cfg.Failover.FenceTimeout)
+}
+
 // clean reports whether the failover is planned, and none of the exceptions in docs/promises.md
 // applies to it.
 func (f *failover) clean() bool {
-	return f.Planned && !f.spoiled && !f.Late && f.Stage != sentinelmodel.Aborted && f.sawEvents() &&
+	return f.Planned && !f.spoiled && !f.Late && f.Stage != sentinelmodel.Aborted && f.sawEvents() && !f.exceedsFence() &&
 		(f.New == nil || slices.Contains(f.inSync, f.New.(*node))) && !f.w.disturbed(nodeKilled|replicaFrozen|lagging|demotedByHand, f.electedAt)
 }
 

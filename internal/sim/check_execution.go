@@ -92,7 +92,7 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	case !f.sawEvents() || f.Stage == sentinelmodel.Aborted || f.Late || w.cluster.Current() != nil && w.cluster.Current() != f.Failover:
 		return true
 	case n == f.Old:
-		return now-f.electedAt < eventDelay || f.promotedAt-f.electedAt > time.Second
+		return now-f.electedAt < eventDelay || f.exceedsFence()
 	case n == f.New:
 		return f.Stage >= sentinelmodel.Switched || f.Stage == sentinelmodel.Promoted && release == config.Promoted
 	}

@@ -177,7 +177,7 @@ func (w *world) countNodes(matches func(*node) bool) (count int) {
 
 // follows reports whether n is receiving the writes of master.
 func (n *node) follows(master *node) bool {
-	return n.MasterAddr() == master.Addr() && n.LinkUp() && n.Responsive() && n.Host.Reaches(master.Host)
+	return n.MasterAddr() == master.Addr() && n.LinkUp() && n.Responsive() && !n.faulty && n.Host.Reaches(master.Host)
 }
 
 // healthy reports whether the Sentinels agree on a master that all other nodes follow.
