@@ -84,7 +84,7 @@ func (n *Node) disconnectBlocked() {
 	for _, c := range n.blockedBy(blockedByPop, blockedByWait) {
 		c.unblock()
 		c.reply(errDemoted)
-		c.closeAfterReply()
+		c.closing = true
 	}
 }
 

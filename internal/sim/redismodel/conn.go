@@ -100,7 +100,7 @@ func (c *Conn) serve() {
 	case ended: // Redis replies to the last data before it reads the EOF
 		c.node.net.After(0, c.Socket.OnReady)
 	}
-	c.write("")
+	c.write("") // there may be room for pending output
 	c.processInput()
 }
 
@@ -117,7 +117,7 @@ func (c *Conn) processInput() {
 		size, done, err := c.scanner.Scan(c.in[start+c.scanned:])
 		if invalid, ok := errors.AsType[*resp.ProtocolError](err); ok {
 			c.reply(invalid.Text())
-			c.closeAfterReply()
+			c.closing = true
 			break
 		}
 		if c.scanned += size; !done {
@@ -161,24 +161,18 @@ func (c *Conn) write(text string) {
 	}
 }
 
-func (c *Conn) closeAfterReply() {
-	c.write("")
-	c.closing = true
-}
-
+// flush writes the output. As in Redis, a connection is closed only after a write, so QUIT does not
+// close it under CLIENT REPLY OFF.
 func (c *Conn) flush() {
-	if c.unflushed = false; c.closed || c.inScript {
+	if c.unflushed = false; c.closed || c.inScript || len(c.out) == 0 {
 		return
 	}
-	if len(c.out) > 0 {
-		// After an error, the socket also reports the end of its input, and serve closes it.
-		if size, _ := c.Socket.Write(c.out); size < len(c.out) {
-			c.out = c.out[size:]
-			return
-		}
-		c.out = c.out[:0]
+	// After an error, the socket also reports the end of its input, and serve closes it.
+	if size, _ := c.Socket.Write(c.out); size < len(c.out) {
+		c.out = c.out[size:]
+		return
 	}
-	if c.closing {
+	if c.out = c.out[:0]; c.closing {
 		c.Kill()
 	}
 }

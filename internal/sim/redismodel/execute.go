@@ -92,9 +92,7 @@ func (c *Conn) run(r request) {
 	}
 	c.reply(reply)
 	c.write(c.takeOwnPushes())
-	if c.killedItself {
-		c.closeAfterReply()
-	}
+	c.closing = c.closing || c.killedItself
 	n.serveBlockedPops()
 }
 

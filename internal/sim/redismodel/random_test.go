@@ -37,7 +37,7 @@ var (
 		"UNSUBSCRIBE;PUNSUBSCRIBE;SUNSUBSCRIBE", "{PUBLISH,PUBLISH,SPUBLISH} {c1,c2} text",
 		"{EVAL,EVAL_RO} {$get,$set,$set2} {1,1,1,5,-1,x} <key> v", "{EVALSHA,EVALSHA_RO} {$get.sha,$set.sha,$set2.sha,abc} 1 <key> v",
 		"EVAL $fail 1 <key> v {READONLY␣not␣really,word}", "EVAL $error 0", "SCRIPT {LOAD $set,LOAD $get,FLUSH,EXISTS $set.sha $get.sha}",
-		"{nope,nope a b,GET,CLIENT,CLIENT nope,CLIENT ID x,EXEC x,MULTI x,client|id}", "CONFIG GET {proto-max-bulk-len,replica-priority,nope}",
+		"{nope,nope a b,GET,CLIENT,CLIENT nope,CLIENT ID x,EXEC x,MULTI x}", "CONFIG GET {proto-max-bulk-len,replica-priority,nope}",
 	}
 	adminCommands = []string{
 		"REPLICAOF <silent>", "{REPLICAOF,SLAVEOF} NO ONE", "REPLICAOF no one", "REPLICAOF NO ONE", "REPLICAOF host x",

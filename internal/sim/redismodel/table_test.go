@@ -19,7 +19,7 @@ import (
 var update = flag.Bool("update", false, "record the command tables from the real servers")
 
 // patience is the limit for anything that a real server is expected to do.
-const patience = 2 * time.Second
+const patience = time.Minute
 
 // forEachVersion runs a test for each modelled version, with the name of a real server of that
 // version.

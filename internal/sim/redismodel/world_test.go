@@ -23,6 +23,7 @@ type world interface {
 	addr(node int) string
 	silentAddr() string // nothing there ever replies
 	setUser(node int, name string, passwords ...string)
+	slowDownLoading(node int) // so that it does not end during the test
 	save(node int)
 	kill(node int)
 	start(node int, d Data)
@@ -77,6 +78,10 @@ func (w *realWorld) freeze(node int)      { w.check(w.nodes[node].Freeze()) }
 func (w *realWorld) thaw(node int)        { w.check(w.nodes[node].Thaw()) }
 func (w *realWorld) pause()               { time.Sleep(10 * time.Millisecond) }
 
+func (w *realWorld) slowDownLoading(node int) {
+	w.admin(node, "CONFIG", "SET", "key-load-delay", "50000", "loading-process-events-interval-bytes", "1024")
+}
+
 func (w *realWorld) start(node int, d Data) {
 	w.check(w.nodes[node].Restart(w.t.Context(), choose(d == Empty, redistest.WipeData, redistest.KeepData)))
 }
@@ -126,6 +131,8 @@ func withModel(t *testing.T, opts Options, nodes int, test func(*modelWorld)) {
 			n := cluster.AddNode(net.AddHost(fmt.Sprint("redis-", i), fmt.Sprint("10.0.0.", i+1)))
 			if w.nodes = append(w.nodes, n); i > 0 {
 				n.ReplicaOf(w.addr(0))
+				n.Kill() // the real ones start as replicas
+				n.Start(Empty)
 				w.await("the first sync", n.LinkUp)
 			}
 		}
@@ -147,6 +154,8 @@ func (w *modelWorld) start(node int, d Data) { w.nodes[node].Start(d) }
 func (w *modelWorld) freeze(node int)        { w.nodes[node].Freeze() }
 func (w *modelWorld) thaw(node int)          { w.nodes[node].Thaw() }
 func (w *modelWorld) pause()                 { w.net.Sleep(10 * time.Millisecond) }
+
+func (w *modelWorld) slowDownLoading(node int) { w.nodes[node].cluster.opts.LoadTime = time.Hour }
 
 func (w *modelWorld) setUser(node int, name string, passwords ...string) {
 	w.nodes[node].SetUser(name, passwords...)
