@@ -53,7 +53,7 @@ var races = map[string]func(record func(any)){
 	},
 	"map of pointers": func(record func(any)) {
 		m := map[*int]bool{}
-		for i := range 100 {
+		for i := range 896 {
 			m[&i] = true
 		}
 		for i := range m {
@@ -120,6 +120,22 @@ func TestSeedDecidesRaces(t *testing.T) {
 		if len(orders) < 5 {
 			t.Errorf("%s: 10 seeds gave only %d orders", name, len(orders))
 		}
+	}
+}
+
+func TestLargeMapOfPointers(t *testing.T) {
+	m := map[*int]int{}
+	for i := range 5000 {
+		m[&i] = i
+	}
+	for key := range m {
+		if m[key] != *key {
+			t.Fatalf("key %d has the value %d", *key, m[key])
+		}
+		delete(m, key)
+	}
+	if len(m) != 0 {
+		t.Errorf("%d keys are left", len(m))
 	}
 }
 

@@ -49,9 +49,9 @@ func simulationRand(now int64, choice int) uint64 {
 			t.rand = uint32(simulationRand(t.when, ^others))
 `},
 
-	// Hashes are the same in every process. Addresses are not, so pointers, channels and interfaces
-	// all get one hash: package context, for one, cancels children in the order of such a map. That
-	// limits these maps to 896 keys, which is one table.
+	// Hashes are the same in every process. Addresses are not, and package context, for one, cancels
+	// children in the order of a map of them. So pointers, channels and interfaces all start in the
+	// first group of a table. That fixes their order up to 896 keys; a larger map has several tables.
 	{"runtime/alg.go", "bootstrapRand()", "(uint64(i+1) * 0x9e3779b97f4a7c15)"},
 	{"internal/runtime/maps/map.go", "m.seed = uintptr(rand())", "m.seed = 1"},
 	{"internal/runtime/maps/map.go", "typ.Hasher(", "hashKey(typ, "},
@@ -62,22 +62,12 @@ func simulationRand(now int64, choice int) uint64 {
 	{"internal/runtime/maps/runtime.go", "func rand() uint64\n", `func rand() uint64
 
 func hashKey(typ *abi.MapType, key unsafe.Pointer, seed uintptr) uintptr {
-	hash := typ.Hasher(key, seed) // panics if the key is not comparable
-	if hasAddressKeys(typ) {
-		return 0
+	hash := typ.Hasher(key, seed)
+	if kind := typ.Key.Kind(); kind == abi.Pointer || kind == abi.Chan || kind == abi.Interface {
+		hash &^= (maxTableCapacity/abi.MapGroupSlots - 1) << 7
 	}
 	return hash
 }
-
-func hasAddressKeys(typ *abi.MapType) bool {
-	kind := typ.Key.Kind()
-	return kind == abi.Pointer || kind == abi.Chan || kind == abi.Interface
-}
-`},
-	{"internal/runtime/maps/table.go", "func (t *table) split(typ *abi.MapType, m *Map) {\n", `func (t *table) split(typ *abi.MapType, m *Map) {
-	if hasAddressKeys(typ) {
-		fatal("too many pointer or interface keys in a map for the simulator; see internal/sim/simbuild/runtime.go")
-	}
 `},
 
 	// A goroutine in a bubble runs until it blocks, and keeps its P during a system call.
