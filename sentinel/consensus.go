@@ -88,7 +88,7 @@ func (m *stateMachine) tallySentinels() sentinelTally {
 			last[key] = s
 		}
 	}
-	var t sentinelTally
+	t := sentinelTally{reachable: make([]report, 0, len(last))}
 	listers, unwatched := 0, make(map[string]int) // unwatched: how many Sentinels list each unwatched peer
 	for _, key := range slices.Sorted(maps.Keys(last)) {
 		s := last[key]

@@ -235,12 +235,13 @@ func (m *stateMachine) isListedByPeer(s *sentinelState) bool {
 // example because an image was cloned. Other Sentinels mistake them for one Sentinel whose address
 // keeps changing.
 func (m *stateMachine) clonesOf(s *sentinelState) (others []*sentinelState) {
-	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
-		if other := m.sentinels[addr]; other != s && other.id == s.id && other.report.runID != s.report.runID && other.report.runID != "" && s.report.runID != "" &&
+	for _, other := range m.sentinels {
+		if other != s && other.id == s.id && other.report.runID != s.report.runID && other.report.runID != "" && s.report.runID != "" &&
 			m.isRecent(other.report) && m.isRecent(s.report) {
 			others = append(others, other)
 		}
 	}
+	slices.SortFunc(others, func(a, b *sentinelState) int { return cmp.Compare(a.addr, b.addr) })
 	return others
 }
 
