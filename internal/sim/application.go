@@ -87,10 +87,13 @@ func (app *application) think() {
 // step sends a pipeline.
 func (app *application) step() {
 	c, r, w := app.client, app.rand, app.w
+	if c.unauthenticated && len(app.plan.commands)+len(c.pending) == 0 { // its command has expired
+		c.close()
+	}
 	if c.left || c.withheld > 0 || w.shuttingDown || len(c.pending) > maxAsyncCommands {
 		return
 	}
-	if len(app.plan.commands) == 0 && !w.winding {
+	if len(app.plan.commands) == 0 && !w.winding && !c.unauthenticated {
 		for range 1 + r.IntN(3) {
 			simnet.Pick(r, app.operations...)(app.plan)
 		}

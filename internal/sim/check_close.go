@@ -69,8 +69,10 @@ func (w *world) checkEOF(c *client) {
 		if cmd.blocks() { // Redis drops a blocked client at EOF
 			return
 		}
-		if cmd.kind == kindWrite && cmd.tx == nil && len(cmd.runs) == 0 && !c.replicaOnly() && !c.passwordChanged() && w.minReplicas == 0 {
+		if cmd.kind == kindWrite && cmd.tx == nil && len(cmd.runs) == 0 && !c.replicaOnly() && !c.passwordChanged() && !c.unauthenticated && w.minReplicas == 0 {
 			w.violate("half-close", "%v was sent before the FIN, and did not run", cmd)
+		} else if !w.slowNetwork() && c.resumedAt < c.busySince && !c.passwordChanged() {
+			w.violate("half-close", "%v was sent before the FIN, and has no reply", cmd)
 		}
 	}
 }

@@ -51,6 +51,7 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	case sentinelmodel.Promoted:
 		promoted := f.New.(*node)
 		promoted.term++
+		promoted.masterAt = now
 		f.promotedAt, f.kept = now, promoted.Last()
 		w.checkPromotion(f)
 	case sentinelmodel.Switched:

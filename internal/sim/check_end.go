@@ -38,7 +38,7 @@ func (w *world) checkProgress() {
 		w.sendDirectly(w.master(), respclient.Request("PUBLISH", channel, lastMessage))
 	}
 	for _, app := range w.applications {
-		if app.client != nil && (len(app.plan.subscribed) == 0 || app.plan.state.proto == 3) {
+		if app.client != nil && !app.client.unauthenticated && (len(app.plan.subscribed) == 0 || app.plan.state.proto == 3) {
 			app.plan.set()
 			app.plan.get()
 			app.step()

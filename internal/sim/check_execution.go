@@ -16,7 +16,11 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 	switch {
 	case cmd.queued() != (run.Tx != 0) && !cmd.client.mayBeConfused():
 		w.violate("transaction", "%v ran in the wrong transaction or outside its own", cmd)
+	case cmd.client.unauthenticated:
+		w.violate("login", "%v ran, although its client has not logged in", cmd)
 	case !cmd.writes() || cmd.kind == kindPop && run.Entry == nil:
+	case cmd.kind == kindPop && cmd.client.closed && run.at-cmd.client.closedAt > abandonDelay+w.transferTime() && !w.disturbed(outage|reloading, cmd.client.closedAt) && cmd.end == cmd.client.written:
+		w.violate("abandoned-write", "%v took an element %v after its client left", cmd, run.at-cmd.client.closedAt)
 	case cmd.client.replicaOnly() && run.Entry != nil && !w.disturbed(demotedByHand, cmd.issuedAt):
 		w.violate("routing", "%v was applied on a listener with role: replica", cmd)
 	case cmd.mayRepeat():

@@ -173,7 +173,7 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 	case "NOSCRIPT":
 		return false
 	case "WRONGPASS", "NOAUTH":
-		return c.passwordChanged()
+		return c.passwordChanged() || c.unauthenticated
 	case "EXECABORT":
 		return cmd.kind == kindExec && (c.tunnel() && because(outage) || strings.Contains(frame, "because of: ") && w.errorIsAllowed(cmd, execAbortCode(frame), frame) ||
 			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.outcome != unanswered || m.large && because(outage|reloading) }))

@@ -33,6 +33,7 @@ type client struct {
 	left       bool          // it has closed its connection, or the sending half
 	halfClosed bool
 	closed     bool
+	closedAt   time.Duration
 
 	clientRecord
 }
@@ -45,6 +46,7 @@ type clientRecord struct {
 	closeReason     string // "" until holdfast closes it
 	confused        bool   // Redis has refused a change of state, so later commands have no defined result
 	stateRefused    bool   // holdfast has refused one, and must close the client
+	unauthenticated bool   // it deliberately has no valid login
 	usedLarge       bool
 	stuck           bool
 	blockedAt       time.Duration     // when it last issued a blocking command
@@ -210,7 +212,7 @@ func (c *client) close() {
 	}
 	c.w.net.Logf(c.name, "closes with %d commands unanswered", len(c.pending))
 	c.socket.Close()
-	c.closed = true
+	c.closed, c.closedAt = true, c.w.net.Now()
 	c.leave()
 	c.onClosed()
 }

@@ -31,6 +31,7 @@ var (
 		{"small lag", func(w *world) bool { return w.injectLag(15 * ms) }},
 		{"change password", (*world).injectPasswordChange},
 	}
+	// The first is chosen most often.
 	harmfulFaults = []fault{
 		{"kill master", func(w *world) bool { return w.injectKill(w.master()) }},
 		{"kill node", func(w *world) bool { return w.injectKill(w.someNode()) }},
@@ -56,7 +57,7 @@ func chooseFaults(r *simnet.Rand) (chosen []fault) {
 		return chosen
 	}
 	for range 1 + r.IntN(3) {
-		chosen = append(chosen, simnet.Pick(r, harmfulFaults...))
+		chosen = append(chosen, simnet.Pick(r, simnet.Pick(r, harmfulFaults, harmfulFaults, harmfulFaults[:1])...))
 	}
 	return chosen
 }
@@ -340,10 +341,15 @@ func (w *world) injectSentinelFault() bool {
 	switch f := w.cluster.Current(); {
 	case f != nil && w.rand.OneIn(2):
 		victims = append(victims[:0:0], f.Leader)
-	case !w.rand.OneIn(4):
+	case !w.rand.OneIn(3):
 		victims = victims[w.rand.IntN(len(victims)):][:1]
 	}
-	how := simnet.Pick(w.rand, "is killed", "is frozen", "closes its connections", "delays its events")
+	how := simnet.Pick(w.rand, "is killed", "is killed", "is frozen", "closes its connections", "delays its events")
+	if how == "is killed" && len(victims) == len(w.sentinels) && !w.disturbed(outage, w.net.Now()-time.Second) && w.healthy() && w.allServing() {
+		d += 4 * time.Second // until their reports are out of date
+		w.aloneSince = w.net.Now()
+		w.net.After(d, func() { w.aloneSince = never })
+	}
 	for _, s := range victims {
 		w.net.Logf("fault", "%s %s (%v)", s.Host.Name, how, d)
 		switch how {

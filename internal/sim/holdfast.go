@@ -46,6 +46,7 @@ type process struct {
 	drained chan struct{}
 	running sync.WaitGroup
 
+	startedAt time.Duration
 	serving   bool
 	changedAt time.Duration // when the View last changed
 }
@@ -78,7 +79,7 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 		}
 	}
 	h.started++
-	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, drained: make(chan struct{})}
+	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.onLoopWrite(p, s, b) }
 	p.ctx, p.cancel = context.WithCancel(context.Background())
@@ -121,6 +122,7 @@ func (p *process) startTracker() {
 			p.w.net.Do(func() {
 				p.serving, p.changedAt = v.Serving(), p.w.net.Now()
 				p.w.net.Logf(p.name, "View %d: %v %s", v.Seq, v.State, v.Master)
+				p.w.checkView(p, v)
 			})
 			select {
 			case <-v.Superseded():

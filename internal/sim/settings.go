@@ -49,11 +49,11 @@ func chooseSettings(seed uint64) settings {
 			LoopBuffer: simnet.Pick(r, 100, 512, 16<<10, 0, 0), LateOneIn: simnet.Pick(r, 0, 30, 300), LateBy: 2 * ms},
 		redis: redismodel.Options{SyncDelay: simnet.Pick(r, 0, 100*ms, 600*ms), LoadTime: simnet.Pick(r, ms, 50*ms, 400*ms)},
 		sentinel: sentinelmodel.Options{Name: masterName, DownAfter: simnet.Pick(r, 500*ms, time.Second, 3*time.Second), FailoverTimeout: simnet.Pick(r, 2*time.Second, 4*time.Second),
-			Period: simnet.Pick(r, 200*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 300*ms, 300*ms, 2*time.Second)},
-		nodes: simnet.Pick(r, 2, 3, 3), sentinels: simnet.Pick(r, 1, 3, 3), holdfasts: simnet.Pick(r, 1, 1, 2), clients: 3 + r.IntN(8),
+			Period: simnet.Pick(r, 100*ms, 100*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 200*ms, 200*ms, 200*ms, 2*time.Second)},
+		nodes: simnet.Pick(r, 2, 3, 3), sentinels: simnet.Pick(r, 1, 3), holdfasts: simnet.Pick(r, 1, 1, 1, 2), clients: 3 + r.IntN(8),
 		logins: r.OneIn(3), serveStaleData: !r.OneIn(4), preferredReplica: r.OneIn(8),
 		loops:    simnet.Pick(r, 1, 1, 2),
-		duration: r.Between(8*time.Second, 20*time.Second), faultGap: simnet.Pick(r, 500*ms, 1500*ms, 1500*ms, 4*time.Second),
+		duration: r.Between(6*time.Second, 14*time.Second), faultGap: simnet.Pick(r, 300*ms, 700*ms, 1500*ms, 4*time.Second),
 	}
 	s.sentinel.Quorum = s.sentinels/2 + 1
 	s.largeValues = r.OneIn(2) && (s.network.LoopBuffer == 0 || s.network.LoopBuffer > 1<<10) // small buffers would take too many steps

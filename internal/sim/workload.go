@@ -103,6 +103,14 @@ func (p *plan) add(k kind, args ...string) *command {
 }
 
 func (p *plan) handshake() {
+	if l := p.c.listener; p.c.w.logins && !l.Trust && p.rand.OneIn(10) {
+		p.c.unauthenticated = true
+		if p.rand.OneIn(2) {
+			p.add(kindState, "AUTH", "wrong").want = ok
+		}
+		p.set()
+		return
+	}
 	p.authenticate()
 	for _, op := range []operation{(*plan).hello, (*plan).selectDB, (*plan).setName} {
 		if p.rand.OneIn(3) {

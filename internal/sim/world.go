@@ -46,6 +46,7 @@ type world struct {
 
 	disturbances
 	minority     minority
+	aloneSince   time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
 	busyUntil    time.Duration // clients hardly pause until then
 	winding      bool          // no more faults begin, and clients finish their work
 	idle         bool          // the clients have finished
@@ -59,13 +60,14 @@ type node struct {
 	lag            time.Duration // as a replica
 	faulty         bool          // a fault of this node is in progress
 	followingSince time.Duration // since when it has been receiving its master's writes; never if it is not
+	masterAt       time.Duration // when it was last seen as a master
 	silentSince    time.Duration // the reverse
 }
 
 func newWorld(n *simnet.Net, s settings) *world {
 	w := &world{settings: s, net: n, rand: n.Rand("world"), result: Result{Seed: s.network.Seed, Counts: map[string]int{"failovers": 0, "replies": 0}},
 		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}, scanners: map[netip.AddrPort]*tokenScanner{}}
-	w.disturbances.net = n
+	w.disturbances.net, w.aloneSince = n, never
 	n.OnMisuse = func(text string) { w.violate("system-calls", "%s", text) }
 	s.trace(n)
 	w.startNodes()
@@ -192,6 +194,9 @@ const watchInterval = 100 * ms
 func (w *world) watch() {
 	now, m := w.net.Now(), w.master()
 	for _, n := range w.nodes {
+		if n.IsMaster() {
+			n.masterAt = now
+		}
 		if n.follows(m) {
 			n.followingSince, n.silentSince = min(n.followingSince, now), never
 		} else {
