@@ -179,6 +179,7 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.outcome != unanswered || m.large && because(outage|reloading) }))
 	case "ERR":
 		return strings.Contains(frame, "max number of clients") && c.tunnel() && because(nodeFull) ||
+			strings.Contains(frame, "WAIT cannot be used with replica") && c.tunnel() && because(outage) ||
 			strings.Contains(frame, "limits.replay_bytes") && cmd.large && cfg.Limits.ReplayBytes < 1<<20
 	}
 	return false

@@ -137,7 +137,7 @@ func (l *link) deliver() {
 	r, now := l.replica, l.replica.net.Now()
 	for !l.abandoned && !r.Loading() && !r.paused() && (len(l.queue) > 0 || l.ended) {
 		switch {
-		case !l.connected() || !l.ended && l.master.frozen:
+		case !l.connected(): // a frozen master has already passed its stream to the kernel
 			l.schedule(stallPoll)
 			return
 		case len(l.queue) == 0:

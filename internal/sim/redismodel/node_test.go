@@ -111,7 +111,7 @@ func TestStalledLink(t *testing.T) {
 					e := w.write(0)
 					stall.begin(w)
 					w.net.Sleep(d)
-					w.expect("the replica has the write", replica.Has(e), false)
+					w.expect("the replica has the write", replica.Has(e), master.frozen) // the kernel still sends it
 					w.expect("its link is up", replica.LinkUp(), short || replica.frozen)
 					w.expect("the master lists it", len(master.ReplicaAddrs()) == 1, short || master.frozen)
 					stall.end(w)
