@@ -151,8 +151,11 @@ func (c *Conn) reply(text string) {
 
 // write buffers output until the end of the event.
 func (c *Conn) write(text string) {
-	if c.closing {
-		text = ""
+	if c.closing && text != "" {
+		if len(c.out) == 0 { // see flush; the attempt to write closes it
+			c.node.after(0, c.Kill)
+		}
+		return
 	}
 	c.out = append(c.out, text...)
 	if !c.unflushed {
