@@ -20,6 +20,7 @@ type application struct {
 
 	operations []operation
 	thinkTime  time.Duration // the longest pause between two pipelines
+	timeout    time.Duration // after which it closes its connection; 0 for none
 	async      bool          // it sends more before it has the replies
 	leaveOneIn int           // how rarely it leaves after sending a pipeline
 	pauseOneIn int           // how rarely it stops reading
@@ -36,8 +37,11 @@ func (w *world) startClients() {
 	for i := range w.settings.clients {
 		r := w.net.Rand(fmt.Sprint("application ", i))
 		app := &application{w: w, rand: r, name: fmt.Sprint("app", i+1), holdfast: simnet.Pick(r, w.holdfasts...), listener: r.IntN(len(w.listeners)),
-			operations: chooseOperations(r), thinkTime: simnet.Pick(r, 100*ms, 400*ms, 400*ms, 2*time.Second), async: r.OneIn(4),
+			operations: w.chooseOperations(r), thinkTime: simnet.Pick(r, 100*ms, 400*ms, 400*ms, 2*time.Second), async: r.OneIn(4),
 			leaveOneIn: simnet.Pick(r, 0, 0, 8, 40), pauseOneIn: simnet.Pick(r, 0, 0, 0, 15)}
+		if w.impatient || r.OneIn(6) {
+			app.timeout = r.Between(100*ms, 1500*ms)
+		}
 		w.applications = append(w.applications, app)
 		w.net.After(r.Between(0, 300*ms), app.connect)
 	}
@@ -111,6 +115,15 @@ func (app *application) step() {
 	c.flush()
 	if w.winding {
 		return
+	}
+	if n := len(c.pending); app.timeout > 0 && n > 0 {
+		last := c.pending[n-1]
+		w.net.After(app.timeout, func() {
+			if last.answeredAt == 0 && !c.left && !w.winding {
+				w.count("clients that timed out")
+				c.close()
+			}
+		})
 	}
 	if r.OneIn(app.pauseOneIn) {
 		c.pause(r.Between(0, 1500*ms))

@@ -41,8 +41,9 @@ func (w *world) checkLinearizable() {
 			continue
 		}
 		key := cmd.key
-		if cmd.writes() { // a confused client may have written to another database
-			key = keyIn(run.state.db, run.Args[1])
+		if cmd.writes() {
+			key = keyIn(run.state.db, run.Args[1])                             // a confused client may have written to another database
+			op.Call = max(op.Call, min(int64(cmd.firstSentAt), int64(run.at))) // many held writes would make the search exponential
 		}
 		histories[key] = append(histories[key], op)
 	}

@@ -158,6 +158,9 @@ func (w *world) onExecute(e *redismodel.Execution) {
 		w.net.Logf(n.Host.Name, "runs %v on connection %d, db %d: %s", cmd, e.Conn.ID, e.Conn.DB, shorten(string(e.Reply), 40))
 	}
 	w.checkExecution(cmd, run)
+	if w.afterExecution != nil {
+		w.afterExecution(cmd, run)
+	}
 }
 
 // tokenScanner finds the tokens in a stream that arrives in pieces.

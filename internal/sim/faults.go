@@ -42,8 +42,17 @@ var (
 		{"Sentinel", (*world).injectSentinelFault},
 		{"demote by hand", (*world).injectDemotion},
 		{"maxclients", (*world).injectMaxClients},
+		{"lose reply", (*world).injectLostReply},
 	}
 )
+
+func faultsNamed(names ...string) (named []fault) {
+	all := slices.Concat(harmlessFaults, harmfulFaults)
+	for _, name := range names {
+		named = append(named, all[slices.IndexFunc(all, func(f fault) bool { return f.name == name })])
+	}
+	return named
+}
 
 // chooseFaults returns the faults of a seed. It leaves out most of them, because each one excuses
 // something that the checks would otherwise find.
@@ -68,7 +77,7 @@ func (w *world) injectFaults() {
 	planFailover = func() {
 		if !w.winding {
 			w.startFailover()
-			w.net.After(w.rand.Between(50*ms, w.faultGap), planFailover)
+			w.net.After(w.rand.Between(50*ms, w.failoverGap), planFailover)
 		}
 	}
 	w.net.After(500*ms, planFailover)
@@ -102,8 +111,8 @@ func (w *world) startFailover() {
 	}
 	w.net.Logf("fault", "SENTINEL FAILOVER on %s", s.Host.Name)
 	w.hurryClients(300 * ms)
-	if w.rand.OneIn(3) {
-		w.injectSoon(simnet.Pick(w.rand, 100*ms, 400*ms))
+	if w.faultInFailover || w.rand.OneIn(3) {
+		w.injectSoon(simnet.Pick(w.rand, 20*ms, 100*ms, 400*ms))
 	}
 }
 
@@ -263,6 +272,30 @@ func (w *world) injectConnKill() bool {
 	return true
 }
 
+// injectLostReply makes a node close a connection right after it has run a command, or in the middle
+// of the reply. Sometimes the node dies too.
+func (w *world) injectLostReply() bool {
+	w.afterExecution = func(cmd *command, run *execution) {
+		if w.winding || !cmd.large && !w.rand.OneIn(10) {
+			return
+		}
+		w.afterExecution = nil
+		w.net.Logf("fault", "%s closes the connection of %s", run.node.Host.Name, cmd.token())
+		w.disturb(connsKilled)(time.Second)
+		delay := w.rand.Between(0, 4*w.network.Latency)
+		if len(run.Reply) < 1<<10 {
+			delay = 0
+			run.Conn.Socket.Close() // the node writes replies only after the commands
+		}
+		w.net.After(delay, func() {
+			if run.Conn.Kill(); w.rand.OneIn(4) {
+				w.injectKill(run.node)
+			}
+		})
+	}
+	return true
+}
+
 // injectBlackhole drops the packets of one connection. That counts as a partition until holdfast's
 // end is closed.
 func (w *world) injectBlackhole() bool {
@@ -345,7 +378,7 @@ func (w *world) injectSentinelFault() bool {
 		victims = victims[w.rand.IntN(len(victims)):][:1]
 	}
 	how := simnet.Pick(w.rand, "is killed", "is killed", "is frozen", "closes its connections", "delays its events")
-	if how == "is killed" && len(victims) == len(w.sentinels) && !w.disturbed(outage, w.net.Now()-time.Second) && w.healthy() && w.allServing() {
+	if how == "is killed" && len(victims) == len(w.sentinels) && !w.disturbed(outage, w.net.Now()) && w.healthy() && w.allServing() {
 		d += 4 * time.Second // until their reports are out of date
 		w.aloneSince = w.net.Now()
 		w.net.After(d, func() { w.aloneSince = never })

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -32,14 +33,20 @@ type settings struct {
 	serveStaleData   bool
 	preferredReplica bool // the last node has a better replica-priority
 	largeValues      bool
+	hotKey           bool // most commands use one key
+	impatient        bool // all clients leave if a reply takes long
 
 	loops     int
+	maxWait   string
 	sections  []string // of holdfast's configuration, as YAML
 	listeners []string // keys of each listener, as YAML
 
-	faults   []fault
-	duration time.Duration // how long faults are injected
-	faultGap time.Duration // the longest time between two faults
+	focus           string
+	faults          []fault
+	faultInFailover bool          // each planned failover gets a fault
+	failoverGap     time.Duration // the longest time between two attempts to start a planned failover
+	duration        time.Duration // how long faults are injected
+	faultGap        time.Duration // the longest time between two faults
 }
 
 func chooseSettings(seed uint64) settings {
@@ -60,16 +67,22 @@ func chooseSettings(seed uint64) settings {
 	if r.OneIn(8) {
 		s.minReplicas = 1
 	}
+	for i := range 1 + r.IntN(3) {
+		s.listeners = append(s.listeners, s.chooseListener(r, i == 0))
+	}
+	s.faults, s.failoverGap = chooseFaults(r), min(s.faultGap, simnet.Pick(r, 200*ms, 4*time.Second))
+	s.maxWait = simnet.Pick(r, "0", "150ms", "700ms", "2s", "2s", "auto", "auto")
+	if r.OneIn(2) {
+		f := simnet.Pick(r, focuses...)
+		s.focus = f.name
+		f.apply(&s, r)
+	}
 	s.sections = []string{
-		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", simnet.Pick(r, "0", "150ms", "700ms", "2s", "2s", "auto", "auto"), simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
+		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
 		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s}",
 			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s")),
 		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", simnet.Pick(r, "4KiB", "1MiB"), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
 	}
-	for i := range 1 + r.IntN(3) {
-		s.listeners = append(s.listeners, s.chooseListener(r, i == 0))
-	}
-	s.faults = chooseFaults(r)
 	return s
 }
 
@@ -129,5 +142,5 @@ func (s *settings) trace(n *simnet.Net) {
 	n.Logf("config", "Redis: sync delay %v, load time %v, min-replicas-to-write %d, replica-serve-stale-data %t, unequal priorities %t",
 		s.redis.SyncDelay, s.redis.LoadTime, s.minReplicas, s.serveStaleData, s.preferredReplica)
 	n.Logf("config", "Sentinel: down-after %v, failover-timeout %v, period %v, hello delay %v, converts after %v", sen.DownAfter, sen.FailoverTimeout, sen.Period, sen.HelloDelay, sen.ConvertAfter)
-	n.Logf("config", "faults: %s", strings.Join(faults, ", "))
+	n.Logf("config", "faults: %s; focus: %s", strings.Join(faults, ", "), cmp.Or(s.focus, "none"))
 }

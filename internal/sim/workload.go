@@ -42,13 +42,19 @@ type operation func(*plan)
 
 // chooseOperations returns the operations of an application. Each leaves out many, because a mix of
 // all would nearly always keep a client on its own connection.
-func chooseOperations(r *simnet.Rand) []operation {
+func (w *world) chooseOperations(r *simnet.Rand) []operation {
 	all := []operation{(*plan).set, (*plan).get, (*plan).get}
-	if r.OneIn(6) {
+	switch {
+	case w.hotKey && r.OneIn(2):
+		return simnet.Pick(r, all[1:], append(all, (*plan).get, (*plan).get))
+	case r.OneIn(6):
 		all = all[1:]
 	}
+	if w.largeValues && r.OneIn(2) {
+		all = append(all, (*plan).large)
+	}
 	for _, op := range []operation{(*plan).echo, (*plan).transaction, (*plan).watchedTransaction, (*plan).push, (*plan).pop, (*plan).publish, (*plan).subscribe,
-		(*plan).script, (*plan).selectDB, (*plan).hello, (*plan).login, (*plan).setName, (*plan).scan, (*plan).wait, (*plan).burst, (*plan).large, (*plan).reset} {
+		(*plan).script, (*plan).selectDB, (*plan).hello, (*plan).login, (*plan).setName, (*plan).scan, (*plan).wait, (*plan).burst, (*plan).reset} {
 		if r.OneIn(4) {
 			all = append(all, op)
 		}
@@ -151,7 +157,11 @@ func (p *plan) hello() {
 	}
 }
 
-func (p *plan) selectDB() { p.useDB(p.rand.IntN(3)) }
+func (p *plan) selectDB() {
+	if !p.c.w.hotKey {
+		p.useDB(p.rand.IntN(3))
+	}
+}
 
 func (p *plan) useDB(db int) {
 	p.state.db = db
@@ -186,6 +196,9 @@ func (p *plan) addOnKey(key string, k kind, args ...string) *command {
 func keyIn(db int, key string) string { return strconv.Itoa(db) + "/" + key }
 
 func (p *plan) someKey() string {
+	if p.c.w.hotKey {
+		return simnet.Pick(p.rand, registerPrefix+":a", registerPrefix+":a", p.prefix+":a")
+	}
 	return simnet.Pick(p.rand, p.prefix, p.prefix, registerPrefix) + simnet.Pick(p.rand, ":a", ":b")
 }
 

@@ -45,12 +45,13 @@ type world struct {
 	failovers    []*failover
 
 	disturbances
-	minority     minority
-	aloneSince   time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
-	busyUntil    time.Duration // clients hardly pause until then
-	winding      bool          // no more faults begin, and clients finish their work
-	idle         bool          // the clients have finished
-	shuttingDown bool
+	afterExecution func(*command, *execution) // a fault that waits for a command; may be nil
+	minority       minority
+	aloneSince     time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
+	busyUntil      time.Duration // clients hardly pause until then
+	winding        bool          // no more faults begin, and clients finish their work
+	idle           bool          // the clients have finished
+	shuttingDown   bool
 }
 
 // node is a Redis node with what the checks know about it.
