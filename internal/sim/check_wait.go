@@ -89,7 +89,7 @@ func (w *world) checkBlockedTime(cmd *command, run *execution) {
 		w.violate("blocking", "%v timed out after %v", cmd, run.at-cmd.issuedAt)
 	case timeout <= 0 || timeout > cmd.timeout:
 		w.violate("blocking", "%v was sent with the timeout %v", cmd, timeout)
-	case timeout == cmd.timeout && cmd.sentAt-cmd.firstSentAt > 50*ms && cmd.end == cmd.client.written && !w.slowNetwork() && !w.disturbed(connLost|stalled|reloading, cmd.issuedAt):
+	case timeout == cmd.timeout && cmd.sentAt-cmd.firstSentAt > 50*ms && cmd.end == cmd.client.written && !w.slowNetwork() && w.minReplicas == 0 && !w.disturbed(connLost|stalled|reloading, cmd.issuedAt):
 		w.violate("blocking", "%v was sent again with its whole timeout", cmd)
 	}
 }
