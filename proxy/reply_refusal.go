@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"holdfast/config"
@@ -139,13 +140,16 @@ func (u *upstream) processReplyAfterRefusal(frame []byte) {
 const noReplicasRetryDelay = 50 * time.Millisecond
 
 // delayRetry schedules the refused commands to be resent to the same master after a delay. The node
-// has replied to everything else that the session sent.
+// has replied to every complete command that the session sent.
 func (l *replyHandler) delayRetry(s *session) {
-	for _, e := range s.pending.entries[s.pending.head:s.pending.current] {
-		if e.kind.Stateful() {
-			l.leaveUpstream(s) // the connection state may have changed in unknown ways
-			return
-		}
+	p := s.pending
+	stateful := slices.ContainsFunc(p.entries[p.head:p.current], func(e pendingEntry) bool { return e.kind.Stateful() })
+	if stateful || p.currentStarted() {
+		// The connection state may have changed in unknown ways, or the node would take the resent
+		// commands for the rest of an incomplete one.
+		s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
+		l.leaveUpstream(s)
+		return
 	}
 	l.rebuildPending(s)
 	s.membership.queued = false // invalidates its writerEntry

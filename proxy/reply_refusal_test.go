@@ -359,3 +359,28 @@ func TestNoReplicasRetryExpiresDuringFailover(t *testing.T) {
 	env.fenceMaster()
 	c.expectPrefix("-MASTERDOWN")
 }
+
+// TestNoReplicasRetryAfterPartlyWrittenCommand checks that a refused command is not resent into the
+// middle of a later one.
+func TestNoReplicasRetryAfterPartlyWrittenCommand(t *testing.T) {
+	env, _, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(10 * testTimeout) })
+	c := env.dial()
+	c.doExpect(pong, "PING")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "WATCH", "k") // for an exclusive upstream
+	gate := env.gateCommand(b, "INCR", func(c *redistest.Conn, _ []string) {
+		b.Handle("INCR", redistest.Raw(integer(1)))
+		c.WriteError("NOREPLICAS Not enough good replicas to write.")
+	})
+	set := encodeCommand("SET k " + strings.Repeat("v", 4*maxBufferedCommand))
+	c.send(encodeCommand("INCR n") + set[:2*maxBufferedCommand])
+	eventually(t, "SET to be streamed", func() (streamed bool) {
+		env.runOnExclusiveUpstream(func(_ *upstream, s *session) { streamed = s.in.partial == partialStreamed })
+		return streamed
+	})
+	gate.open()
+	c.expect(integer(1))
+	c.send(set[2*maxBufferedCommand:])
+	c.expectPrefix("-MASTERDOWN ")
+	c.doExpect(pong, "PING")
+}

@@ -308,6 +308,13 @@ func (p *pendingQueue) currentFullySent() bool {
 	return p.currentOff+int(p.entries[p.current].size) <= p.sentOff
 }
 
+// currentStarted reports whether any part of the current command may have been written. The written
+// bytes of a large command are no longer in the log.
+func (p *pendingQueue) currentStarted() bool {
+	e := p.currentEntry()
+	return e != nil && (p.sentOff > p.currentOff || e.flags&flagLarge != 0)
+}
+
 // nothingSent reports whether no unanswered bytes have been written to the upstream. Large commands
 // need a separate check, because their written bytes are dropped from the log.
 func (p *pendingQueue) nothingSent() bool {
