@@ -246,7 +246,7 @@ func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
 	if !l.registerUpstream(req, u) {
 		return
 	}
-	if !l.attachTo(s, u) { // the session's state changed during the dial
+	if req.stateVersion != s.state.Version() || !l.attachTo(s, u) { // the session's state changed during the dial
 		l.upstreams.closeUpstream(u)
 		l.tryAttach(s)
 		return

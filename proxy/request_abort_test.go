@@ -168,3 +168,24 @@ func TestAbandonedMultiClosesClient(t *testing.T) {
 	c.send(encodePipeline("MULTI", "SET k 1"))
 	c.expectClosed()
 }
+
+// TestRefusedExecDiscardsReplayedTransaction covers an EXEC that is refused while its MULTI is being
+// replayed on a new connection. Later commands must not be queued in that transaction.
+func TestRefusedExecDiscardsReplayedTransaction(t *testing.T) {
+	env, _, b := newTwoNodeEnv(t)
+	c := env.dial()
+	c.doExpect(ok, "MULTI")
+	gate := env.gateCommand(b, "MULTI", func(c *redistest.Conn, args []string) {
+		redistest.OK(c, args)
+		_ = c.Flush()
+		<-c.Done() // a later command on this connection gets no reply
+	})
+	env.switchMaster(b.Addr())
+	c.sendCommand("EXEC")
+	env.awaitCommand(b, "MULTI")
+	env.proxy.forEachSession(func(l *loop, s *session) { l.hold.rejectWaiting(s, replyHoldFull) })
+	c.expectPrefix("-MASTERDOWN ")
+	c.sendCommand("INCR", "n")
+	gate.open()
+	c.expect(integer(1))
+}
