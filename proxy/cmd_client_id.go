@@ -49,12 +49,15 @@ func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) 
 func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
 	out, changed := bytes.Clone(frame[:end]), false
+	mayBeRenamed := false // by this transaction, which the session's state does not reflect yet
 	for cmd, result := range u.session.state.ExecResults(frame) {
 		var rewritten []byte
 		switch k := command.KindOf(resp.Name(cmd)); {
 		case (k == command.Subscribe || k == command.Unsubscribe) && u.session.state.Confirmations(cmd) > 1:
 			return nil
+		case k == command.Client && mayBeRenamed && isClientSubcommand(cmd, "getname"):
 		case (k == command.Hello || k == command.Client) && result[0] != '-':
+			mayBeRenamed = mayBeRenamed || k == command.Hello || isClientSubcommand(cmd, "setname")
 			rewritten = l.rewriteClientIDs(u, k, cmd, result)
 		default:
 			rewritten = u.rewriteScanReply(cmd, result)
@@ -68,6 +71,12 @@ func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
 		return nil
 	}
 	return out
+}
+
+// isClientSubcommand reports whether cmd, a CLIENT, has this subcommand.
+func isClientSubcommand(cmd []byte, name string) bool {
+	args := resp.Args(nil, cmd)
+	return len(args) > 1 && command.Is(args[1], name)
 }
 
 // rewriteClientIDs is rewriteReply for one reply to HELLO or CLIENT.
@@ -90,7 +99,7 @@ func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame 
 			return fmt.Appendf(nil, ":%d\r\n", s.id)
 		}
 	case "getname":
-		if u.shared != nil {
+		if u.shared != nil || u.wrongLabel && s.state.Known() {
 			return []byte(getNameReply(s.state))
 		}
 	case "info", "list":

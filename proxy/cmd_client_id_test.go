@@ -228,3 +228,33 @@ func TestRedirectTargetStaysPinned(t *testing.T) {
 	env.doOnNode(node, "SET", "k", "v")
 	d.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
 }
+
+// TestClientNameSurvivesBusyNode covers a node that runs a script, and so refuses the CLIENT SETNAME
+// with which holdfast passes a connection to another client.
+func TestClientNameSurvivesBusyNode(t *testing.T) {
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
+	c := env.dial()
+	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
+	a.Handle("CLIENT", redistest.Error("BUSY Redis is busy running a script."))
+	c.doExpect(ok, "WATCH", "k")
+	a.Handle("CLIENT", redistest.Raw(bulk("holdfast")))
+	c.doExpect(bulk("mine"), "CLIENT", "GETNAME")
+
+	a.Handle("CLIENT", redistest.Raw(queued))
+	a.Handle("EXEC", redistest.Raw(array(bulk("holdfast"), ok, bulk("new"))))
+	c.send(encodePipeline("MULTI", "CLIENT GETNAME", "CLIENT SETNAME new", "CLIENT GETNAME", "EXEC"))
+	c.expect(ok, queued, queued, queued, array(bulk("mine"), ok, bulk("new")))
+}
+
+// TestConnectionWithWrongNameIsNotReused checks that no other client gets such a connection.
+func TestConnectionWithWrongNameIsNotReused(t *testing.T) {
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
+	c := env.dial()
+	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
+	a.Handle("CLIENT", redistest.Error("BUSY Redis is busy running a script."))
+	c.doExpect(ok, "WATCH", "k")
+	c.doExpect(ok, "UNWATCH")
+	eventually(t, "the connection to be closed", func() bool { return env.proxy.Stats().Upstreams == 0 })
+}

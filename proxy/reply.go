@@ -182,6 +182,9 @@ func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ by
 		s.ensureState().MarkUnknown()
 		u.setState(upstreamRejected)
 	}
+	if typ == '-' && bytes.HasPrefix(frame, []byte("-BUSY ")) {
+		u.wrongLabel, u.tainted = true, true
+	}
 	if flags&flagOrderCheck != 0 {
 		u.shared.finishOrderCheck(s)
 	}

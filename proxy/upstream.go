@@ -54,6 +54,7 @@ type upstream struct {
 	nodeClosed    bool // the node has closed its side
 	staleMaster   bool // another node may have been promoted before the bytes being handled arrived
 	tainted       bool // must not be reused by another session: its state may be unknown, or the node remembers that it used tracking
+	wrongLabel    bool // a busy node may have refused the commands of setLabel
 	helloPending  bool // a HELLO that switches it to its session's protocol is in flight
 	roleVerified  bool // the role was verified, by the View's probe or on this connection
 	watched       bool // in upstreamIO.watched
