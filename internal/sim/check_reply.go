@@ -35,6 +35,14 @@ func (w *world) checkReply(cmd *command, frame string) {
 	}
 }
 
+// checkUnrequested checks a reply without a command. A full node sends one to a new connection, and
+// a tunnel forwards it.
+func (w *world) checkUnrequested(c *client, frame string) {
+	if !c.tunnel() || frame != "-ERR max number of clients reached\r\n" || !w.disturbed(nodeFull, c.connectedAt) {
+		w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
+	}
+}
+
 // checkResult reports whether frame is the reply of an execution of cmd, and checks that execution.
 func (w *world) checkResult(cmd *command, frame string) bool {
 	c := cmd.client

@@ -165,7 +165,7 @@ func (c *client) onFrame(frame string) {
 		return
 	}
 	if len(c.pending) == 0 {
-		c.w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
+		c.w.checkUnrequested(c, frame)
 		return
 	}
 	cmd := c.pending[0]
