@@ -10,7 +10,7 @@ import (
 
 // checkClose checks that holdfast has a documented reason to close a client.
 func (w *world) checkClose(c *client, reason string) {
-	c.closeReason = reason
+	c.closeReason, c.ackedAtClose = reason, c.written-c.socket.Unacked()
 	w.count("closes " + reason)
 	w.net.Logf(c.name, "is closed by holdfast: %s", reason)
 	if !c.closed && !w.closeIsAllowed(c, reason) {
@@ -59,7 +59,8 @@ func (w *world) checkEOF(c *client) {
 	if c.closeReason == "" && !w.shuttingDown {
 		w.violate("close", "%s is disconnected without a reason", c.name)
 	}
-	if len(c.in) > 0 && !slices.Contains([]string{"half_reply", "slow", "tunnel", "server", "drain_deadline"}, c.closeReason) && !c.tunnel() && !c.left {
+	wasReset := c.written > c.ackedAtClose // data for a closed socket causes a reset, which drops unsent replies
+	if len(c.in) > 0 && !wasReset && !slices.Contains([]string{"half_reply", "slow", "tunnel", "server", "drain_deadline"}, c.closeReason) && !c.tunnel() && !c.left {
 		w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
 	}
 	if !c.halfClosed || w.disturbed(outage, c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {

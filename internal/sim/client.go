@@ -43,6 +43,7 @@ type clientRecord struct {
 	busySince       time.Duration // since when it has had unanswered commands
 	lastReplyAt     time.Duration
 	closeReason     string // "" until holdfast closes it
+	ackedAtClose    int    // how many of its bytes TCP had acknowledged by then
 	confused        bool   // Redis has refused a change of state, so later commands have no defined result
 	stateRefused    bool   // holdfast has refused one, and must close the client
 	usedLarge       bool
