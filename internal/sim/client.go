@@ -44,6 +44,7 @@ type clientRecord struct {
 	busySince       time.Duration // since when it has had unanswered commands
 	lastReplyAt     time.Duration
 	closeReason     string // "" until holdfast closes it
+	ackedAtClose    int    // how many of its bytes TCP had acknowledged by then
 	confused        bool   // Redis has refused a change of state, so later commands have no defined result
 	stateRefused    bool   // holdfast has refused one, and must close the client
 	unauthenticated bool   // it deliberately has no valid login
@@ -167,7 +168,7 @@ func (c *client) onFrame(frame string) {
 		return
 	}
 	if len(c.pending) == 0 {
-		c.w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
+		c.w.checkUnrequested(c, frame)
 		return
 	}
 	cmd := c.pending[0]
