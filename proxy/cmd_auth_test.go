@@ -226,3 +226,27 @@ func TestSilentlyRefusedLoginReturnsWrongPass(t *testing.T) {
 	c.send(encodePipeline("AUTH default right", "ECHO x"))
 	c.expect(ok, bulk("x"))
 }
+
+// TestServerInfoIsLoadedWithClientLogin covers clients that all log in themselves, on connections
+// that holdfast opened without a login.
+func TestServerInfoIsLoadedWithClientLogin(t *testing.T) {
+	for _, login := range []string{"AUTH theirs", "HELLO 2 AUTH default theirs"} {
+		t.Run(login, func(t *testing.T) {
+			one, two := startRedisWithPassword(t, "theirs"), startRedisWithPassword(t, "theirs")
+			env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+			logIn := func() *client {
+				c := env.dial()
+				c.send(encodeCommand(login))
+				c.read()
+				return c
+			}
+			c := logIn()
+			c.doExpect(integer(42), "EVAL", "return 42", "0")
+			if len(env.proxy.ServerInfos()) == 0 {
+				t.Error("the command table is not loaded, so an unanswered read would get -UNCERTAIN")
+			}
+			env.switchMaster(two.Addr)
+			logIn().doExpect(integer(42), "EVALSHA", "1fa00e76656cc152ad327c13fe365858fd7be306", "0")
+		})
+	}
+}

@@ -93,16 +93,21 @@ func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.D
 	}
 }
 
+// replaceIfServerInfoMissing is called after a client's login. If all clients log in themselves, no
+// handshake so far may have been allowed to load the server info. The client then moves to a new
+// upstream, whose handshake has its login.
+func (u *upstream) replaceIfServerInfoMissing() {
+	if s := u.session; !s.auth.needsRoleCheck && s.state.Plain() && u.backend.master.serverInfo.canLoad(u.view, sessionKey(s).user) {
+		u.setState(upstreamDraining)
+	}
+}
+
 // begin reports whether there is nothing left to load for this user. Otherwise it returns the
 // attempt to wait for, or nil if the caller must load the server info and call finish.
 func (sl *serverInfoLoader) begin(v *sentinel.View, user string) (done bool, attempt chan struct{}) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
-	if sl.view == nil || v.Seq > sl.view.Seq {
-		sameRunID := sl.view != nil && sl.done && sl.view.RunID == v.RunID && v.RunID != ""
-		sl.view, sl.done, sl.deniedUsers = v, sameRunID, map[string]bool{}
-	}
-	if v != sl.view || sl.done || sl.deniedUsers[user] {
+	if !sl.canLoadLocked(v, user) {
 		return true, nil
 	}
 	if sl.attempt != nil {
@@ -110,6 +115,21 @@ func (sl *serverInfoLoader) begin(v *sentinel.View, user string) (done bool, att
 	}
 	sl.attempt = make(chan struct{})
 	return false, nil
+}
+
+// canLoad reports whether a handshake as this user would load the server info, or wait for it.
+func (sl *serverInfoLoader) canLoad(v *sentinel.View, user string) bool {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	return sl.canLoadLocked(v, user)
+}
+
+func (sl *serverInfoLoader) canLoadLocked(v *sentinel.View, user string) bool {
+	if sl.view == nil || v.Seq > sl.view.Seq {
+		sameRunID := sl.view != nil && sl.done && sl.view.RunID == v.RunID && v.RunID != ""
+		sl.view, sl.done, sl.deniedUsers = v, sameRunID, map[string]bool{}
+	}
+	return v == sl.view && !sl.done && !sl.deniedUsers[user]
 }
 
 // hasResponded reports whether the node has replied under this View.

@@ -71,8 +71,12 @@ func TestHelloAndAuthReuseUpstreams(t *testing.T) {
 				c.read()
 				c.expect(ok, bulk(fmt.Sprint(i)))
 			}
-			if st := env.proxy.Stats(); st.Upstreams > 2 {
-				t.Errorf("Upstreams = %d, want at most 2; pins: %v", st.Upstreams, env.pinCounts())
+			want := 2
+			if tt.password != "" {
+				want++ // the first client stays on the shared upstream that loaded the server info
+			}
+			if st := env.proxy.Stats(); st.Upstreams > want {
+				t.Errorf("Upstreams = %d, want at most %d; pins: %v", st.Upstreams, want, env.pinCounts())
 			}
 		})
 	}

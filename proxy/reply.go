@@ -339,6 +339,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 			u.rejectRole("reports role:" + role)
 		}
 	}
+	u.replaceIfServerInfoMissing()
 }
 
 // applyRoleCheck handles the reply to the HELLO that holdfast sends after the client's AUTH.
@@ -351,6 +352,7 @@ func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 			u.rejectRole("reports role:" + role)
 		}
 	}
+	u.replaceIfServerInfoMissing()
 }
 
 // rejectRole abandons an upstream whose node has the wrong role, and notifies the tracker.
