@@ -229,7 +229,9 @@ func keepsView(v *View, p probeResult, fit bool, master *View) bool {
 		return false
 	}
 	switch p.status {
-	case statusReplica, statusAuthRequired:
+	case statusReplica:
+		return fit && (!v.Proven || p.masterAddr == v.replicaOf) // otherwise publish would miss a change back to replicaOf
+	case statusAuthRequired:
 		return fit
 	case statusMaster:
 		// If another node is master, this replica was detached manually and accepts writes that

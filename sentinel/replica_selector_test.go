@@ -158,3 +158,29 @@ func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 		t.Errorf("VerifiedSince returned true %d times for a replica that failed its probe", n)
 	}
 }
+
+// Sentinel closes a replica's connections when it gives it another master. That must not verify the
+// old View, also if no client noticed the previous change and the replica returns to its first master.
+func TestSelectorNoticesEachChangeOfMaster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		follows := nodeA
+		probe := func(context.Context, string) probeResult {
+			return probeResult{status: statusReplica, masterAddr: follows, startedAt: time.Now()}
+		}
+		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		failOver := func(to, doubtReason string) {
+			time.Sleep(replicaProbeInterval)
+			follows = to
+			master := &View{State: Serving, Master: to, stats: new(atomic.Pointer[MasterStats])}
+			master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}}})
+			s.selectReplica(t.Context(), master, doubtReason)
+		}
+		failOver(nodeA, "")
+		failOver(nodeC, "")
+		before, closedAt := s.View(), time.Now()
+		failOver(nodeA, "connection closed by the server")
+		if !s.View().Serving() || s.VerifiedSince(before, closedAt) {
+			t.Errorf("View = %+v, want a serving one that supersedes %+v", s.View(), before)
+		}
+	})
+}
