@@ -206,11 +206,21 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
 	case cmd.kind == kindRead && !cmd.queued() && cmd.sends <= maxResends && !c.exceedsReplayBytes(), cmd.kind == kindPop && cfg.Failover.ReissueBlocking && cmd.sends <= maxResends && len(cmd.runs) == 0 && !c.left:
 		return false
-	case because(connLost | stalled | eventsLost):
+	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
 		return true
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
 	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
+}
+
+// ranBehindRefusal reports whether cmd, or its transaction, ran although the master had refused an
+// earlier write of its pipeline with NOREPLICAS.
+func (cmd *command) ranBehindRefusal() bool {
+	commands := []*command{cmd}
+	if cmd.tx != nil {
+		commands = cmd.tx.members
+	}
+	return slices.ContainsFunc(commands, func(c *command) bool { return c.writes() && len(c.runs) > 0 && c.runs[0].overtook })
 }
 
 // maxResends is how often holdfast sends a command again before it suspects the command.

@@ -5,6 +5,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -91,6 +92,7 @@ type execution struct {
 	term     int // of the node
 	onMaster bool
 	empty    bool // the node had no data
+	overtook bool // an earlier write of the client had been sent, and had not run
 	state    connState
 	at       time.Duration
 	sequence int
@@ -153,6 +155,9 @@ func (w *world) onExecute(e *redismodel.Execution) {
 	n := w.findNode(func(n *node) bool { return n.Node == e.Node })
 	run := &execution{Execution: *e, node: n, term: n.term, onMaster: n.IsMaster(), empty: n.Last() == nil,
 		state: connState{e.Conn.DB, e.Conn.Proto, e.Conn.User}, at: w.net.Now(), sequence: w.executions}
+	run.overtook = w.minReplicas > 0 && slices.ContainsFunc(cmd.client.pending, func(earlier *command) bool {
+		return earlier.id < cmd.id && earlier.writes() && earlier.sends > 0 && len(earlier.runs) == 0
+	})
 	cmd.runs = append(cmd.runs, run)
 	if w.net.Tracing() {
 		w.net.Logf(n.Host.Name, "runs %v on connection %d, db %d: %s", cmd, e.Conn.ID, e.Conn.DB, shorten(string(e.Reply), 40))
