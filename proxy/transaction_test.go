@@ -144,6 +144,23 @@ func TestExecInFlightIsUncertain(t *testing.T) {
 	}
 }
 
+// TestWatchOfUncertainTransactionIsNotResent checks that the WATCH cannot abort a later transaction.
+func TestWatchOfUncertainTransactionIsNotResent(t *testing.T) {
+	env, a, b := newTransactionalEnv(t)
+	a.Handle("WATCH", redistest.Hang)
+	c := env.dial()
+	c.send(encodePipeline("WATCH k", "MULTI", "SET k 1", "EXEC"))
+	env.awaitCommand(a, "WATCH")
+	env.switchMaster(b.Addr())
+	for range 4 {
+		c.expectPrefix("-UNCERTAIN ")
+	}
+	c.doExpect(ok, "SET", "k", "2")
+	if got := receivedCommands(b); !slices.Equal(got, []string{"SET k 2"}) {
+		t.Errorf("the new master received %q", got)
+	}
+}
+
 // TestReadOnlyTransactionIsResent checks that a read-only transaction is never uncertain, even when
 // it is pipelined with one that writes.
 func TestReadOnlyTransactionIsResent(t *testing.T) {

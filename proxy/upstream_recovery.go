@@ -142,6 +142,11 @@ func (l *replyHandler) rebuildPending(s *session) {
 			rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(zeroWaitReply(cmd))}, nil)
 			continue
 		}
+		if e.kind == command.Watch && states[i] == txOutside && endsInUncertainExec(old.entries[old.head+i:], states[i:]) {
+			// That EXEC is not resent, so the keys would stay watched for the next transaction.
+			rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(replyUncertain)}, nil)
+			continue
+		}
 		if watchLost && e.kind == command.Exec && states[i] != txExecuting && len(resp.Args(nil, cmd)) == 1 {
 			e.kind, cmd = command.NullExec, cmdDiscard
 		}
@@ -180,6 +185,17 @@ func clearsWatch(k command.Kind, tx txStatus) bool {
 		return true
 	}
 	return k == command.Unwatch && tx == txOutside
+}
+
+// endsInUncertainExec reports whether the first of the entries that unwatches all keys is an EXEC
+// that may have run.
+func endsInUncertainExec(entries []pendingEntry, states []txStatus) bool {
+	for i, e := range entries {
+		if clearsWatch(e.kind, states[i]) {
+			return states[i] == txExecuting
+		}
+	}
+	return false
 }
 
 // txStates returns the txStatus of each pending command. inMulti is whether a transaction was open

@@ -30,6 +30,9 @@ func (w *world) checkReply(cmd *command, frame string) {
 			w.checkNotExecuted(member)
 		}
 	}
+	if cmd.kind == kindExec || cmd.kind == kindDiscard { // a WATCH stays if they are not executed
+		cmd.client.keepsWatch = (cmd.client.keepsWatch || cmd.tx.watch != nil) && cmd.outcome == notExecuted
+	}
 	if cmd.kind == kindScan {
 		cmd.client.scan.awaitsPage = false
 	}
@@ -115,7 +118,7 @@ func (w *world) checkExec(cmd *command, frame string) bool {
 		for _, member := range tx.members {
 			w.checkNotExecuted(member)
 		}
-		return tx.watch != nil
+		return tx.watch != nil || cmd.client.keepsWatch
 	}
 	rest, found := strings.CutPrefix(frame, "*"+strconv.Itoa(len(tx.members))+"\r\n")
 	elements := []byte(rest)

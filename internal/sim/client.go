@@ -48,6 +48,7 @@ type clientRecord struct {
 	confused        bool   // Redis has refused a change of state, so later commands have no defined result
 	stateRefused    bool   // holdfast has refused one, and must close the client
 	unauthenticated bool   // it deliberately has no valid login
+	keepsWatch      bool   // of an earlier transaction
 	usedLarge       bool
 	stuck           bool
 	blockedAt       time.Duration     // when it last issued a blocking command
