@@ -256,5 +256,8 @@ func TestConnectionWithWrongNameIsNotReused(t *testing.T) {
 	a.Handle("CLIENT", redistest.Error("BUSY Redis is busy running a script."))
 	c.doExpect(ok, "WATCH", "k")
 	c.doExpect(ok, "UNWATCH")
-	eventually(t, "the connection to be closed", func() bool { return env.proxy.Stats().Upstreams == 0 })
+	env.syncLoops()
+	if n := env.proxy.Stats().Upstreams; n != 0 {
+		t.Errorf("%d upstreams are open, want 0", n)
+	}
 }
