@@ -97,6 +97,10 @@ func (l *holdManager) fillBacklog(s *session) {
 		l.heldBytes += n
 		l.startWaitingIfSuspended(s)
 	}
+	if errno == syscall.EAGAIN && s.pending == nil && !s.hasUnsentInput() {
+		s.in.mayHaveMore = false
+		l.cancelWaiting(s) // there is no command; the next one gets the whole hold.max_wait
+	}
 }
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.

@@ -163,3 +163,51 @@ func TestRetryAfterHoldExpiryIsHeldAgain(t *testing.T) {
 		c.doExpectPrefix("-MASTERDOWN no master", "SET", "k", "v")
 	}
 }
+
+// waitStart returns when the only client began to wait, or the zero time.
+func (env *testEnv) waitStart() (since time.Time) {
+	env.forEachSession(func(s *session) { since = s.wait.since })
+	return since
+}
+
+func (env *testEnv) forEachSession(f func(*session)) {
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
+			for s := range l.allSessions() {
+				f(s)
+			}
+		})
+	}
+}
+
+// A reload during a hold must not start the wait of an idle client. Its next command would expire
+// early.
+func TestIdleClientDoesNotWaitAfterReload(t *testing.T) {
+	skipIfTLS(t)
+	for _, mode := range []config.Mode{config.Shared, config.Dedicated} {
+		t.Run(string(mode), func(t *testing.T) {
+			env := newTestEnv(t, startRedis(t).Addr, withLongFence, func(cfg *config.Config) {
+				cfg.Listeners[0].Mode, cfg.Hold.MaxWait = mode, config.Duration(time.Hour)
+			})
+			c := env.dial()
+			defer c.close()
+			c.doExpect(ok, "SET", "k", "v")
+			var next *testEnv
+			env.reloadWithHook(func(successor *testEnv, _ Client) {
+				next = successor
+				next.fenceMaster()
+			})
+			eventually(t, "the client to be restored and read", func() (read bool) {
+				next.forEachSession(func(s *session) { read = s.in.backlog.socketDrained })
+				return read
+			})
+			if !next.waitStart().IsZero() {
+				t.Error("the client waits without a command")
+			}
+			c.sendCommand("GET", "k")
+			eventually(t, "the command to wait", func() bool { return !next.waitStart().IsZero() })
+			next.abortFailover()
+			c.expect(bulk("v"))
+		})
+	}
+}
