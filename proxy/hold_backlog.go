@@ -55,6 +55,11 @@ func (s *session) hasUnsentInput() bool {
 	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.unsent()) > 0
 }
 
+// hasHeldInput reports whether the wait timer runs for input that still cannot be sent.
+func (s *session) hasHeldInput() bool {
+	return !s.wait.since.IsZero() && s.hasUnsentInput() && !s.in.abort.active() && (s.upstream == nil || !s.upstream.usable())
+}
+
 // readClient is like readFrom, but reads the client's backlog before its socket.
 func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if s.in.backlog.size > 0 {

@@ -211,3 +211,27 @@ func TestIdleClientDoesNotWaitAfterReload(t *testing.T) {
 		})
 	}
 }
+
+// The wait of a held command continues when its client leaves the connection to the old master.
+// Otherwise it could take twice hold.max_wait.
+func TestWaitContinuesAfterLeavingOldMaster(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr, withLongFence, func(cfg *config.Config) {
+		cfg.Listeners[0].Mode, cfg.Hold.MaxWait = config.Dedicated, config.Duration(time.Hour)
+	})
+	c := env.dial()
+	c.doExpect(ok, "SET", "k", "1")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	c.sendCommand("INCR", "k")
+	eventually(t, "the command to wait", func() bool { return !env.waitStart().IsZero() })
+	want := env.waitStart()
+	env.forEachSession(func(s *session) { s.wait.notBefore = time.Now().Add(time.Hour) }) // as if dials failed
+	env.switchMaster(two.Addr)
+	env.waitForViewApplied()
+	if got := env.waitStart(); !got.Equal(want) {
+		t.Errorf("the wait began at %v, want %v", got, want)
+	}
+	env.forEachSession(func(s *session) { s.wait.notBefore = time.Time{} })
+	c.expect(integer(1))
+}

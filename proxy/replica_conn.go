@@ -437,6 +437,7 @@ func (l *replicaRouter) resumeAnswered(r *replicaConn, position replPosition) {
 			continue
 		}
 		s.readPos = readPosition{replPosition: position, observedAt: l.now.UnixNano()}
+		l.hold.finishWaiting(s) // later commands have their own wait
 		if l.replies.sendSyntheticReplies(s) && (s.in.mayHaveMore || len(s.in.buf) > 0) {
 			l.scheduleRead(s)
 		}

@@ -35,7 +35,7 @@ func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 		}
 	}
 	l.releasePending(s)
-	if s.upstream != nil || s.phase == phaseIdle {
+	if (s.upstream != nil || s.phase == phaseIdle) && !s.hasHeldInput() {
 		l.hold.finishWaiting(s) // the held commands got synthetic replies
 	}
 	return l.onAllAnswered(s)
