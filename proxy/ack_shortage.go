@@ -17,7 +17,8 @@ import (
 type replicationState struct {
 	view           *sentinel.View // the most recent serving View, if there has been one
 	linkedReplicas int            // number of connected replicas; -1 if unknown
-	lastDropAt     time.Time      // when linkedReplicas last decreased
+	lastDropAt     time.Time      // when linkedReplicas last decreased, or stopped being enough
+	confirmed      bool           // the last request succeeded, so polling may have ended and linkedReplicas may be outdated
 
 	oldestUncoveredAt time.Time // time of the oldest write that no ack request covers yet; zero if none
 	oldestCoveredAt   time.Time // time of the oldest write that the request in flight covers
@@ -39,10 +40,10 @@ func (r *replicationState) coverWrites() {
 // recordResult records the number of connected replicas, and whether enough of them confirmed the
 // writes that the request covered.
 func (r *replicationState) recordResult(linked int, confirmed bool, now time.Time) {
-	if linked < r.linkedReplicas || r.linkedReplicas < 0 {
+	if linked < r.linkedReplicas || r.linkedReplicas < 0 || r.confirmed {
 		r.lastDropAt = now
 	}
-	r.linkedReplicas = linked
+	r.linkedReplicas, r.confirmed = linked, confirmed
 	if !confirmed && !r.oldestCoveredAt.IsZero() {
 		r.oldestUncoveredAt = r.oldestCoveredAt
 	}
@@ -52,7 +53,7 @@ func (r *replicationState) recordResult(linked int, confirmed bool, now time.Tim
 // hasFewerThan reports whether the master has had fewer than n connected replicas for at least
 // minDuration.
 func (r *replicationState) hasFewerThan(n int, minDuration time.Duration, now time.Time) bool {
-	return r.linkedReplicas >= 0 && r.linkedReplicas < n && now.Sub(r.lastDropAt) >= minDuration
+	return !r.confirmed && r.linkedReplicas >= 0 && r.linkedReplicas < n && now.Sub(r.lastDropAt) >= minDuration
 }
 
 // unreplicatedFor returns how long the oldest unconfirmed write has existed only on the master.

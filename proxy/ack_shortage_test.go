@@ -247,3 +247,30 @@ func (env *testEnv) allReplicated() (replicated bool) {
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) { replicated = l.backends[0].ackTrackers[0].unreplicatedFor(time.Now()) == 0 })
 	return replicated
 }
+
+// TestAddedReplicaIsNoShortage checks that, with acknowledge: all, a write is not refused because
+// the replicas were last counted before another one attached.
+func TestAddedReplicaIsNoShortage(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 2})
+	master, late := c.Nodes[0], c.Nodes[2]
+	host, port, _ := net.SplitHostPort(master.Addr)
+	env := newTestEnv(t, master.Addr, withAcknowledge(config.AckAll, testTimeout))
+	waitForReplicas := func(n int) {
+		eventually(t, "the replicas to be counted", func() bool { return env.proxy.listeners[0].master.tracker.View().AttachedReplicas() == n })
+	}
+	env.doOnNode(late, "REPLICAOF", "NO", "ONE")
+	waitForReplicas(1)
+	a := env.dial()
+	a.doExpect(ok, "SET", "k", "1")
+	eventually(t, "polling to end", func() (ended bool) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+			acks := l.backends[0].ackTrackers[0]
+			ended = !acks.needsPoll && !acks.requestInFlight()
+			acks.lastDropAt = l.now.Add(-testTimeout) // as if acknowledge_timeout had passed
+		})
+		return ended
+	})
+	env.doOnNode(late, "REPLICAOF", host, port)
+	waitForReplicas(2)
+	a.doExpect(ok, "SET", "k", "2")
+}
