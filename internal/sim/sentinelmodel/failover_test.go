@@ -182,6 +182,18 @@ func TestOutdatedSentinelConvertsNewMaster(t *testing.T) {
 	})
 }
 
+func TestLeaderKeepsPromotedReplica(t *testing.T) {
+	eachSeed(t, func(w *world) {
+		w.planFailover()
+		w.awaitStage(Promoted)
+		w.nodes[2].linkDownFor = time.Second // its reconfiguration lasts until the timeout
+		w.Partition(w.nodes[0].host, w.sentinels[1].Host)
+		w.Partition(w.nodes[0].host, w.sentinels[2].Host)
+		w.awaitStage(Done)
+		w.check(w.nodes[1].IsMaster(), "the promoted replica was converted")
+	})
+}
+
 func TestTilt(t *testing.T) {
 	eachSeed(t, func(w *world) {
 		w.on[Selected] = func(f *Failover) { f.Leader.Freeze() }

@@ -130,6 +130,7 @@ func (s *Sentinel) checkReplica(in *instance) {
 	switch {
 	case in.reportsMaster && f != nil && f.state == waitPromotion && f.candidate == in:
 		s.confirmPromotion(f)
+	case in.reportsMaster && f != nil && f.candidate == in: // a leader never converts the replica that it has selected
 	case in.reportsMaster:
 		s.correct(in, "+convert-to-slave", in.roleSince, s.opts.ConvertAfter)
 	case in.follows != s.master.addr:
