@@ -16,7 +16,7 @@ const lastMessage = "last"
 func (w *world) checkProgress() {
 	n := w.net
 	n.Logf("world", "no more faults")
-	if !n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) }) {
+	if !n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) && w.healthy() }) {
 		w.count("clusters that did not recover")
 		return
 	}
