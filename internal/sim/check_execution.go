@@ -91,6 +91,8 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	switch {
 	case !f.sawEvents() || f.Stage == sentinelmodel.Aborted || f.Late || w.cluster.Current() != nil && w.cluster.Current() != f.Failover:
 		return true
+	case n != f.Old && n == w.master(): // also if an overlapping failover has announced it
+		return true
 	case n == f.Old:
 		return now-f.electedAt < eventDelay || f.exceedsFence()
 	case n == f.New:
