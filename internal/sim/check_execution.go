@@ -18,7 +18,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		w.violate("transaction", "%v ran in the wrong transaction or outside its own", cmd)
 	case cmd.client.unauthenticated:
 		w.violate("login", "%v ran, although its client has not logged in", cmd)
-	case !cmd.writes() || cmd.kind == kindPop && run.Entry == nil:
+	case !cmd.writes() || run.Entry == nil && cmd.args[0] != "PUBLISH":
 	case cmd.kind == kindPop && cmd.client.closed && run.at-cmd.client.closedAt > abandonDelay+w.transferTime() && !w.disturbed(outage|reloading, cmd.client.closedAt) && cmd.end == cmd.client.written:
 		w.violate("abandoned-write", "%v took an element %v after its client left", cmd, run.at-cmd.client.closedAt)
 	case cmd.client.replicaOnly() && run.Entry != nil && !w.disturbed(demotedByHand, cmd.issuedAt):
@@ -44,7 +44,7 @@ func (cmd *command) mayRepeat() bool {
 // applied returns how often a write has had an effect.
 func (cmd *command) applied() (count int) {
 	for _, run := range cmd.runs {
-		if cmd.kind == kindWrite || run.Entry != nil {
+		if run.Entry != nil || cmd.args[0] == "PUBLISH" { // a script may have been refused its write
 			count++
 		}
 	}
