@@ -134,7 +134,6 @@ func (w *world) checkAcknowledged(cmd *command, frame string) {
 		return
 	}
 	w.count("writes")
-	c.lastWrite = cmd
 	if cmd.key != "" {
 		c.seen[cmd.key] = cmd
 		if newest := c.holdfast.acked[cmd.key]; newest == nil || newest.answeredBy.sequence < run.sequence {
@@ -202,11 +201,14 @@ func (w *world) checkUnconfirmed(cmd *command, frame string) {
 
 // checkWaitReply checks that as many replicas as WAIT reports have the client's last write.
 func (w *world) checkWaitReply(cmd *command, reported int) {
-	last := cmd.client.lastWrite
-	if last == nil || w.historyChanged(cmd.issuedAt) {
+	h, last := cmd.client.holdfast, cmd.waitsFor
+	if last == nil || last.answeredBy == nil || w.historyChanged(cmd.issuedAt) {
 		return
 	}
-	if have := w.copies(last.answeredBy); have < reported && last.id == cmd.id-1 {
+	switch have := w.copies(last.answeredBy); {
+	case have < reported:
 		w.violate("wait", "%v returns %d, but only %d replicas have %v", cmd, reported, have, last)
+	case reported > 0 && h.lastChange() < cmd.issuedAt && h.current.view().Master != last.answeredBy.node.Addr():
+		w.violate("wait", "%v returns %d for %v, which an earlier master ran", cmd, reported, last)
 	}
 }

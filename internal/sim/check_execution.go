@@ -63,13 +63,19 @@ func (w *world) checkNotExecuted(cmd *command) {
 // documented two seconds, and a probe's timeout.
 const minorityLimit = 3 * time.Second
 
+// maxQuickSends is how often a command may be sent again without a backoff.
+const maxQuickSends = 10
+
 // checkSend checks that holdfast sends a write only to the current master, and only while its client
 // wants it.
 func (w *world) checkSend(p *process, cmd *command, to *node) {
+	now := w.net.Now()
+	if cmd.sends > maxQuickSends+int((now-cmd.firstSentAt)/(10*ms)) {
+		w.violate("resend-rate", "%v has been sent %d times in %v", cmd, cmd.sends, now-cmd.firstSentAt)
+	}
 	if !cmd.writes() || cmd.client.replicaOnly() {
 		return
 	}
-	now := w.net.Now()
 	switch v := p.view(); {
 	case cmd.abandoned:
 		w.violate("abandoned-write", "%v is sent, although its client left while it was held", cmd)

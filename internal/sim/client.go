@@ -55,8 +55,7 @@ type clientRecord struct {
 	writtenWhenIdle int               // bytes that it had sent at busySince
 	passwords       map[string]string // with which it has logged in
 
-	lastWrite     *command // the newest that succeeded
-	writeSequence int      // of its execution
+	writeSequence int // of the execution of its newest successful write
 	readSequence  int
 	seen          map[string]*command // by key: the newest write that it has made or read
 	channels      map[string]bool     // true while the subscription is confirmed

@@ -52,18 +52,19 @@ type connState struct {
 
 // command is one command of a client, and what has become of it.
 type command struct {
-	id      int
-	client  *client
-	kind    kind
-	args    []string
-	state   connState    // in which the client expects it to run
-	key     string       // with its database, if it is a GET or a SET of a string
-	tx      *transaction // set for MULTI, EXEC, DISCARD and what they enclose
-	want    string       // the reply, if it is known in advance
-	large   bool         // it or its reply may be too large to buffer
-	timeout time.Duration
-	script  string
-	mustSee *command // for a read: the newest write to its key that its holdfast had acknowledged when it was issued
+	id       int
+	client   *client
+	kind     kind
+	args     []string
+	state    connState    // in which the client expects it to run
+	key      string       // with its database, if it is a GET or a SET of a string
+	tx       *transaction // set for MULTI, EXEC, DISCARD and what they enclose
+	want     string       // the reply, if it is known in advance
+	large    bool         // it or its reply may be too large to buffer
+	timeout  time.Duration
+	script   string
+	waitsFor *command // for WAIT: the client's last write
+	mustSee  *command // for a read: the newest write to its key that its holdfast had acknowledged when it was issued
 
 	end                 int           // number of bytes that the client has sent up to its end
 	issuedAt, writtenAt time.Duration // when the client began and finished sending it; writtenAt is never until then

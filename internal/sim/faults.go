@@ -34,6 +34,7 @@ var (
 	// The first is chosen most often.
 	harmfulFaults = []fault{
 		{"kill master", func(w *world) bool { return w.injectKill(w.master()) }},
+		{"kill master during lag", (*world).injectKillDuringLag},
 		{"kill node", func(w *world) bool { return w.injectKill(w.someNode()) }},
 		{"freeze node", func(w *world) bool { return w.injectFreeze(w.someNode(), w.faultLength()) }},
 		{"partition", (*world).injectPartition},
@@ -95,8 +96,12 @@ func (w *world) injectSoon(d time.Duration) {
 	}
 	w.hurryClients(d + 50*ms)
 	f := simnet.Pick(w.rand, w.faults...)
-	w.net.After(w.rand.Between(0, d), func() {
-		if !w.winding && f.inject(w) {
+	w.injectAfter(w.rand.Between(0, d), f.inject)
+}
+
+func (w *world) injectAfter(d time.Duration, inject func(*world) bool) {
+	w.net.After(d, func() {
+		if !w.winding && inject(w) {
 			w.count("faults")
 		}
 	})
@@ -151,13 +156,29 @@ func (w *world) injectKill(n *node) bool {
 		n.Start(data)
 	})
 	if w.rand.OneIn(2) && slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "reload" }) {
-		w.net.After(w.rand.Between(0, d), func() { _ = !w.winding && w.injectReload() })
+		w.injectAfter(w.rand.Between(0, d), (*world).injectReload)
 	}
 	for _, other := range w.nodes {
 		if other.Responsive() && w.rand.OneIn(2) {
 			other.Save()
 		}
 	}
+	return true
+}
+
+// injectKillDuringLag kills the master while clients have seen writes that no replica has.
+func (w *world) injectKillDuringLag() bool {
+	master := w.master()
+	if !w.healthy() {
+		return false
+	}
+	for _, n := range w.nodes {
+		if n != master {
+			w.setLag(n, w.rand.Between(100*ms, 400*ms), time.Second)
+		}
+	}
+	w.hurryClients(400 * ms)
+	w.injectAfter(w.rand.Between(100*ms, 400*ms), func(w *world) bool { return w.injectKill(master) })
 	return true
 }
 
@@ -229,7 +250,10 @@ func (w *world) injectMaxClients() bool {
 }
 
 func (w *world) injectLag(longest time.Duration) bool {
-	n, lag, d := w.someNode(), w.rand.Between(ms, longest), w.rand.Between(time.Second, 6*time.Second)
+	return w.setLag(w.someNode(), w.rand.Between(ms, longest), w.rand.Between(time.Second, 6*time.Second))
+}
+
+func (w *world) setLag(n *node, lag, d time.Duration) bool {
 	if n.lag > 0 {
 		return false
 	}

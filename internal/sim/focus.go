@@ -30,12 +30,12 @@ var focuses = []focus{
 	}},
 	{"lagging replicas", func(s *settings, r *simnet.Rand) {
 		s.listeners[0], s.nodes, s.minReplicas, s.hotKey = "mode: shared, reads: replicas", 3, 0, true
-		s.faults = faultsNamed("lag", "lag", "lag", simnet.Pick(r, "reload", "kill master"))
+		s.faults = faultsNamed("lag", "lag", "lag", simnet.Pick(r, "reload", "kill master during lag"))
 		s.sentinel.DownAfter, s.maxWait, s.faultGap, s.failoverGap = 3*time.Second, simnet.Pick(r, "700ms", "auto"), 400*ms, 6*time.Second
 	}},
 	{"acknowledge", func(s *settings, r *simnet.Rand) {
 		s.listeners[0] = "mode: " + simnet.Pick(r, "shared", "dedicated") + ", acknowledge: " + simnet.Pick(r, "1", "all")
-		s.faults = faultsNamed(simnet.Pick(r, "lag", "small lag"), simnet.Pick(r, "freeze node", "partition", "lag"), simnet.Pick(r, "kill master", "reload", "lag"))
+		s.faults = faultsNamed(simnet.Pick(r, "lag", "small lag"), simnet.Pick(r, "freeze node", "partition", "lag"), simnet.Pick(r, "kill master", "kill master during lag", "reload", "lag"))
 		s.preferredReplica, s.failoverGap = r.OneIn(3), simnet.Pick(r, time.Second, 20*time.Second)
 	}},
 	{"lost replies", func(s *settings, r *simnet.Rand) {

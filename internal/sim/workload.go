@@ -34,6 +34,7 @@ type plan struct {
 	state      connState
 	name       string
 	subscribed map[string]bool
+	lastWrite  *command
 	tx         *transaction // the one being generated
 }
 
@@ -78,7 +79,7 @@ func newPlan(c *client, r *simnet.Rand, prefix string) *plan {
 }
 
 func (p *plan) resetState() {
-	p.state, p.name, p.subscribed = connState{proto: 2, user: "default"}, "", map[string]bool{}
+	p.state, p.name, p.subscribed, p.lastWrite = connState{proto: 2, user: "default"}, "", map[string]bool{}, nil
 	if p.usesHoldfastLogin() {
 		p.state.user = holdfastUser
 	}
@@ -100,6 +101,9 @@ func (p *plan) add(k kind, args ...string) *command {
 		if rest, found := strings.CutPrefix(arg, "#"); found {
 			args[i] = cmd.token() + rest
 		}
+	}
+	if cmd.writes() {
+		p.lastWrite = cmd
 	}
 	if cmd.queued() {
 		p.tx.members = append(p.tx.members, cmd)
@@ -328,8 +332,12 @@ func (p *plan) scan() {
 }
 
 func (p *plan) wait() {
-	if !p.c.replicaOnly() {
-		p.set()
-		p.add(kindWait, "WAIT", simnet.Pick(p.rand, "1", "2"), "100").timeout = 100 * ms
+	if p.c.replicaOnly() {
+		return
 	}
+	if p.rand.OneIn(2) {
+		p.set()
+	}
+	cmd := p.add(kindWait, "WAIT", simnet.Pick(p.rand, "1", "2"), "100")
+	cmd.timeout, cmd.waitsFor = 100*ms, p.lastWrite
 }
