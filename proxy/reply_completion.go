@@ -70,6 +70,9 @@ func (l *replyHandler) onAllAnswered(s *session) bool {
 	case s.in.stalled:
 		l.requests.unstall(s)
 	}
+	if s.phase == phaseIdle && s.hasHeldInput() {
+		l.hold.requestUpstream(s) // the tick skips idle sessions
+	}
 	return true
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
@@ -121,4 +122,25 @@ func TestScriptUpstreamIsReleasedToWaitingClient(t *testing.T) {
 	late.expect(ok)
 	a.Handle("GET", redistest.OK)
 	a.CloseConns()
+}
+
+// A client leaves the script lane with its last reply. If it has held input, it must keep waiting.
+// Otherwise nothing stops its wait timer, and a much later command expires at once.
+func TestHeldInputKeepsWaitingAfterScriptReply(t *testing.T) {
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Hour) })
+	evalGate := env.gateCommand(a, "EVAL", redistest.OK)
+	a.Handle("SET", redistest.OK)
+	c, set := env.dial(), encodeCommand("SET k v")
+	c.send(encodeCommand("EVAL x 0") + set[:10])
+	env.awaitCommand(a, "EVAL")
+	env.fenceMaster()
+	eventually(t, "the incomplete command to wait", func() bool { return !env.waitStart().IsZero() })
+	evalGate.open()
+	c.expect(ok)
+	env.abortFailover()
+	eventually(t, "the wait to end", func() bool { return env.waitStart().IsZero() })
+	c.send(set[10:])
+	c.expect(ok)
 }
