@@ -17,6 +17,8 @@ const (
 	harmlessLag = 15 * ms
 	// recoveryTime is how long holdfast may take to notice that replicas follow again.
 	recoveryTime = 3 * time.Second
+	// revocationTime is how long holdfast waits for the announcement of a promotion, plus its next poll.
+	revocationTime = 7500 * ms
 )
 
 // failover is what the checks know about one failover.
@@ -67,6 +69,14 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 			f.end = nil
 		}
 	}
+}
+
+// awaitsRevocation reports whether, since the given time, holdfast may have waited for a Sentinel to
+// announce the promotion of an aborted failover.
+func (w *world) awaitsRevocation(since time.Duration) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		return f.Stage == sentinelmodel.Aborted && f.promotedAt != never && since < f.promotedAt+revocationTime
+	})
 }
 
 // sawEvents reports whether every holdfast could receive the leader's events.

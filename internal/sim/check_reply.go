@@ -175,7 +175,7 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 		if strings.Contains(frame, "no replica for") && c.replicaOnly() && w.disturbed(outage, c.busySince-recoveryTime) {
 			return true // holdfast has not yet probed the replica again
 		}
-		return because(outage) || c.stateRefused || c.replicaOnly() && because(lagging|reloading)
+		return because(outage) || c.stateRefused || w.awaitsRevocation(c.busySince) || c.replicaOnly() && because(lagging|reloading)
 	case "NOREPLICAS":
 		return (c.acknowledges() || c.listener.MaxUnreplicated > 0 || w.minReplicas > 0) && w.disturbed(outage|lagging, c.busySince-recoveryTime)
 	case "READONLY":
