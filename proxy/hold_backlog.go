@@ -98,14 +98,35 @@ func (l *holdManager) fillBacklog(s *session) {
 	}
 	if n > 0 {
 		s.countBytesIn(n)
-		s.in.backlog.write(l.buf[:n])
-		l.heldBytes += n
-		l.startWaitingIfSuspended(s)
+		if input := s.in.skipDiscarded(l.buf[:n]); len(input) > 0 {
+			s.in.backlog.write(input)
+			l.heldBytes += len(input)
+			l.startWaitingIfSuspended(s)
+		} else {
+			s.in.backlog.socketDrained = false
+			l.scheduleRead(s) // stops the wait timer if no command follows
+		}
 	}
 	if errno == syscall.EAGAIN && s.pending == nil && !s.hasUnsentInput() {
 		s.in.mayHaveMore = false
 		l.cancelWaiting(s) // there is no command; the next one gets the whole hold.max_wait
 	}
+}
+
+// skipDiscarded returns chunk without the rest of a command that has already been answered.
+func (in *clientInput) skipDiscarded(chunk []byte) []byte {
+	if in.partial != partialDiscarded || len(in.buf) > 0 || in.backlog.size > 0 {
+		return chunk
+	}
+	scanner := in.scanner
+	n, done, err := scanner.Scan(chunk)
+	if err != nil {
+		return chunk // processInput reports the error
+	}
+	if in.scanner = scanner; done {
+		in.partial = partialBuffered
+	}
+	return chunk[n:]
 }
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.

@@ -235,3 +235,34 @@ func TestWaitContinuesAfterLeavingOldMaster(t *testing.T) {
 	env.forEachSession(func(s *session) { s.wait.notBefore = time.Time{} })
 	c.expect(integer(1))
 }
+
+// The rest of a refused large command is not a command that waits. If it started the wait timer,
+// the next command would expire early.
+func TestRestOfRefusedCommandDoesNotWait(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr, withLongFence, func(cfg *config.Config) {
+		cfg.Hold.MaxWait, cfg.Hold.MaxBytes = config.Duration(time.Hour), 2*maxBufferedCommand
+	})
+	c := env.dial()
+	c.doExpect(ok, "SET", "k", "v")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	awaitInput := func(what string, cond func(*clientInput) bool) {
+		eventually(t, what, func() (met bool) {
+			env.forEachSession(func(s *session) { met = cond(&s.in) })
+			return met
+		})
+	}
+	set := encodeCommand("SET k " + strings.Repeat("x", 3*maxBufferedCommand))
+	sent := 2*maxBufferedCommand + 1
+	c.send(set[:sent])
+	c.expectPrefix("-MASTERDOWN ")
+	awaitInput("the refusal to end", func(in *clientInput) bool { return !in.abort.active() })
+	c.send(set[sent:])
+	awaitInput("the rest to be discarded", func(in *clientInput) bool { return in.partial != partialDiscarded && !in.mayHaveMore })
+	if !env.waitStart().IsZero() {
+		t.Error("the client waits without a command")
+	}
+	c.sendCommand("GET", "k")
+	env.abortFailover()
+	c.expect(bulk("v"))
+}
