@@ -46,6 +46,9 @@ func (w *world) checkWait(cmd *command) {
 	case cmd.sentAt > 0:
 		limit += cmd.timeout
 	}
+	if at := c.holdfast.current.reconnectedAt; at > since && w.disturbed(nodeKilled|connsKilled, at) {
+		since = at // its client may have got a connection that broke before the command was sent
+	}
 	if w.minReplicas > 0 {
 		limit *= 2
 	}

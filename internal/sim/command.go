@@ -217,5 +217,8 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()
 		}
+		if p.serving && p.reconnectedAt < p.changedAt {
+			p.reconnectedAt = w.net.Now()
+		}
 	})
 }

@@ -49,6 +49,8 @@ type process struct {
 	startedAt time.Duration
 	serving   bool
 	changedAt time.Duration // when the View last changed
+
+	reconnectedAt time.Duration // when it last sent the first command under a serving View
 }
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
