@@ -470,3 +470,22 @@ func TestAbortedMigrationIsTransparent(t *testing.T) {
 	stop.Store(true)
 	wg.Wait()
 }
+
+// Redis 7.0 answers CLIENT UNBLOCK for a paused client with -UNBLOCKED, but keeps its command for
+// the end of the pause. That connection must be closed, or the resent BLPOP would pop twice.
+func TestPausedBlockingCommandRunsOnceAfterMigration(t *testing.T) {
+	skipIfTLS(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	next := env.startPeerProxy()
+	c := env.dial()
+	c.doExpect(integer(2), "RPUSH", "q", "a", "b")
+	env.doOnNode(node, "CLIENT", "PAUSE", "600000", "WRITE")
+	c.sendCommand("BLPOP", "q", "0")
+	env.waitForBlockedClients(node, 1)
+	env.migrateClients(next) // Redis 8 does not unblock the client, so it stays
+	env.waitForBlockedClients(node, 1)
+	env.doOnNode(node, "CLIENT", "UNPAUSE")
+	c.expect(array(bulk("q"), bulk("a")))
+	c.doExpect(array(bulk("b")), "LRANGE", "q", "0", "-1")
+}
