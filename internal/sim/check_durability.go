@@ -103,6 +103,11 @@ func (f *failover) loses(run *execution) bool {
 	return run.Entry != nil && f.promotedAt != never && f.Old == run.node && f.oldTerm == run.term && !contains(f.kept, run.Entry)
 }
 
+// isLost reports whether any failover has lost a write.
+func (w *world) isLost(run *execution) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.loses(run) })
+}
+
 // checkPromotion checks the writes that were acknowledged before a promotion.
 func (w *world) checkPromotion(f *failover) {
 	for _, cmd := range slices.Backward(w.commands) {

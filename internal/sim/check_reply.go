@@ -55,7 +55,8 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 	}
 	var run *execution
 	for _, r := range cmd.runs {
-		if string(r.Reply) == frame && (run == nil || run.sequence < after) {
+		// A blocking command that waits again may pop the same element on the old and the new master.
+		if string(r.Reply) == frame && (run == nil || run.sequence < after || cmd.mayRepeat() && w.isLost(run)) {
 			run = r
 		}
 	}
