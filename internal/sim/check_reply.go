@@ -215,12 +215,13 @@ func (tx *transaction) openedAt() time.Duration {
 
 func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
+	resendable := cmd.sends <= maxResends && !c.exceedsReplayBytes()
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false
 	case strings.Contains(frame, "executed, but"):
 		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
-	case cmd.kind == kindRead && !cmd.queued() && cmd.sends <= maxResends && !c.exceedsReplayBytes(), cmd.kind == kindPop && cfg.Failover.ReissueBlocking && cmd.sends <= maxResends && len(cmd.runs) == 0 && !c.left:
+	case cmd.kind == kindRead && !cmd.queued() && resendable, cmd.kind == kindPop && cfg.Failover.ReissueBlocking && resendable && len(cmd.runs) == 0 && !c.left:
 		return false
 	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
 		return true
