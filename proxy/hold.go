@@ -360,6 +360,9 @@ func (l *holdManager) handleStaleUpstream(s *session, u *upstream, v *sentinel.V
 		l.finishWaiting(s)
 		l.upstreams.flush(s)
 		l.scheduleRead(s)
+		if s.pending.hasRetries() && u.isDrainedFor(s) {
+			l.replies.retryRefused(s) // the last reply arrived while the upstream was suspended
+		}
 	case v.Serving() && u.shared != nil, !v.Serving() && s.awaitsReplica():
 		l.replies.leaveUpstream(s)
 	case v.Serving():

@@ -384,3 +384,37 @@ func TestNoReplicasRetryAfterPartlyWrittenCommand(t *testing.T) {
 	c.expectPrefix("-MASTERDOWN ")
 	c.doExpect(pong, "PING")
 }
+
+// TestNoReplicasRetryAfterAbortedFailover checks that a refused command is resent if the last reply
+// of its pipeline arrives while the master is fenced, and that master then serves again.
+func TestNoReplicasRetryAfterAbortedFailover(t *testing.T) {
+	env, _, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) {
+		cfg.Listeners[0].Mode, cfg.Hold.MaxWait = config.Dedicated, config.Duration(10*testTimeout)
+	})
+	c := env.dial()
+	c.doExpect(pong, "PING")
+	env.switchMaster(b.Addr())
+	b.Handle("INCR", func(c *redistest.Conn, _ []string) {
+		b.Handle("INCR", redistest.Raw(integer(1)))
+		c.WriteError("NOREPLICAS Not enough good replicas to write.")
+	})
+	gate := env.gateCommand(b, "GET", redistest.Raw(bulk("v")))
+	awaitReplies := func(n int, state upstreamState) {
+		t.Helper()
+		eventually(t, "the node's replies", func() (arrived bool) {
+			env.runOnExclusiveUpstream(func(u *upstream, s *session) {
+				arrived = u.state == state && s.pending.hasRetries() && s.pending.current-s.pending.head == n
+			})
+			return arrived
+		})
+	}
+	c.send(encodePipeline("INCR n", "GET k"))
+	awaitReplies(1, upstreamOpen)
+	env.fenceMaster()
+	awaitReplies(1, upstreamSuspended)
+	gate.open()
+	awaitReplies(2, upstreamSuspended)
+	env.abortFailover()
+	c.expect(integer(1))
+	c.expect(bulk("v"))
+}
