@@ -18,6 +18,7 @@ func (l *holdManager) tryAttach(s *session) {
 		return
 	}
 	if s.listener.shared && s.pending == nil && l.placement.takeSpare(s, sessionKey(s)) {
+		l.upstreams.flush(s) // the label must not wait for a command, which may be incomplete or absent
 		l.scheduleRead(s)
 		return
 	}

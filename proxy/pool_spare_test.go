@@ -1,0 +1,34 @@
+package proxy
+
+import (
+	"testing"
+
+	"holdfast/proxy/command"
+)
+
+// A waiting session may take a spare although it has no complete command, for example because that
+// command has expired. It must still label the spare, or it would never be idle again.
+func TestSpareIsLabeledWithoutCommand(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr)
+	c := env.dial()
+	c.doExpect(ok, "CLIENT", "SETNAME", "app")
+	c.doExpect(pong, "PING")
+	loop0 := env.proxy.loops[0]
+	var tookSpare bool
+	env.runOnLoop(loop0, func(l *loop) {
+		s := l.onlySession()
+		u := s.upstream
+		l.replies.detach(s)
+		l.upstreams.flushOrRetire(u) // it becomes a spare without the client's name
+		s.setPin(command.PinBlocking)
+		l.hold.requestUpstream(s)
+		tookSpare = s.upstream != nil && s.pending.hasOnlyInternal()
+	})
+	if !tookSpare {
+		t.Fatal("the session took no spare that needs a label")
+	}
+	eventually(t, "the session to share again", func() (shares bool) {
+		env.runOnLoop(loop0, func(l *loop) { shares = l.onlySession().pin.reason == command.PinNone })
+		return shares
+	})
+}
