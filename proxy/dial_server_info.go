@@ -64,6 +64,9 @@ func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
 // server info.
 var errServerInfoTimeout = errors.New("timed out waiting for the node's reply to COMMAND")
 
+// errServerInfoBusy reports that the node is running a script, so a later handshake must try again.
+var errServerInfoBusy = errors.New("the node is busy")
+
 // ensureServerInfo is called during each handshake with a master. The first connection loads the
 // server info. The others wait for it, and then restart their timeout.
 func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.Duration) error {
@@ -78,6 +81,9 @@ func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.D
 		case attempt == nil:
 			denied, err := m.fetchServerInfo(h)
 			m.serverInfo.finish(user, denied, err == nil)
+			if err == errServerInfoBusy {
+				return nil // the client may want to send SCRIPT KILL
+			}
 			return err
 		}
 		select {
@@ -93,11 +99,12 @@ func (m *master) ensureServerInfo(req *dialRequest, h *handshake, timeout time.D
 	}
 }
 
-// replaceIfServerInfoMissing is called after a client's login. If all clients log in themselves, no
-// handshake so far may have been allowed to load the server info. The client then moves to a new
-// upstream, whose handshake has its login.
+// replaceIfServerInfoMissing is called after a client's login, and after BUSY or NOSCRIPT. No
+// handshake so far may have been able to load the server info, because all clients log in
+// themselves or the node was busy. The client then moves to a new upstream, whose handshake has its
+// login and tries again.
 func (u *upstream) replaceIfServerInfoMissing() {
-	if s := u.session; !s.auth.needsRoleCheck && s.state.Plain() && u.backend.master.serverInfo.canLoad(u.view, sessionKey(s).user) {
+	if s := u.session; !s.auth.needsRoleCheck && s.state.Plain() && !s.pin.unknownState && u.backend.master.serverInfo.canLoad(u.view, sessionKey(s).user) {
 		u.setState(upstreamDraining)
 	}
 }
@@ -167,12 +174,17 @@ func (m *master) fetchServerInfo(h *handshake) (denied bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	busy := bytes.HasPrefix(commands, []byte("-BUSY ")) || bytes.HasPrefix(configReply, []byte("-BUSY "))
 	for range scripts.Replies {
 		reply, err := h.Next()
 		if err != nil {
 			return false, err
 		}
 		denied = denied || bytes.HasPrefix(reply, []byte("-NOPERM"))
+		busy = busy || bytes.HasPrefix(reply, []byte("-BUSY "))
+	}
+	if busy {
+		return false, errServerInfoBusy
 	}
 	if configReply[0] != '-' {
 		_, value := resp.FirstTwo(configReply)

@@ -3,6 +3,7 @@ package proxy
 import (
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"holdfast/internal/redistest"
@@ -84,4 +85,42 @@ func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
 	begin(two, "first", false, false)
 	loader.finish("first", false, true)
 	begin(one, "late", true, false)
+}
+
+// TestServerInfoIsLoadedAfterBusyNode covers a new master that is running a script when holdfast
+// first connects to it.
+func TestServerInfoIsLoadedAfterBusyNode(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t)
+	a.Handle("EVAL", redistest.OK)
+	var busy, loaded atomic.Bool
+	busy.Store(true)
+	unlessBusy := func(reply string) redistest.Handler {
+		return func(c *redistest.Conn, args []string) {
+			if args[len(args)-1] == "KILL" {
+				redistest.OK(c, args)
+				return
+			}
+			if busy.Load() {
+				c.WriteError("BUSY running a script")
+				return
+			}
+			if args[0] == "SCRIPT" {
+				loaded.Store(true)
+			}
+			c.WriteRaw([]byte(reply))
+		}
+	}
+	b.Handle("COMMAND", unlessBusy(array(commandRow("get", "+readonly"))))
+	b.Handle("SCRIPT", unlessBusy(bulk("sha")))
+	b.Handle("GET", unlessBusy(bulk("v")))
+	c := env.dial()
+	c.doExpect(ok, "EVAL", "return 1", "0")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "SCRIPT", "KILL") // must reach a busy node
+	c.doExpect("-BUSY running a script\r\n", "GET", "k")
+	busy.Store(false)
+	c.doExpect(bulk("v"), "GET", "k")
+	if !loaded.Load() {
+		t.Error("the script was not loaded")
+	}
 }

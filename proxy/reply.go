@@ -113,6 +113,9 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 	}
 	if typ == '-' {
 		s.state.Refuse(e.kind, frame)
+		if bytes.HasPrefix(frame, []byte("-BUSY ")) || bytes.HasPrefix(frame, []byte("-NOSCRIPT ")) {
+			u.replaceIfServerInfoMissing()
+		}
 	} else if s.needsInspection(e) && u.replyContradictsRole(e, frame) {
 		l.retryAfterRoleMismatch(u)
 		return false
