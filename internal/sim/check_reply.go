@@ -78,7 +78,8 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 	if cmd.kind == kindPop {
 		w.checkBlockedTime(cmd, run)
 	}
-	if cmd.script != "" && frame[0] != '-' && !c.tunnel() {
+	// holdfast does not remember a script whose bytes it has dropped, or that it first sees during a reload.
+	if cmd.script != "" && frame[0] != '-' && !c.tunnel() && !c.exceedsReplayBytes() && !w.disturbed(reloading, cmd.issuedAt) {
 		c.holdfast.scripts[cmd.script] = true
 	}
 	return true
