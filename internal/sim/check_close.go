@@ -47,7 +47,8 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	case "state":
 		return c.stateRefused || because(outage) && anyPending((*command).setsState)
 	case "server":
-		return because(connsKilled)
+		// If the replica's master stays the same, Sentinel's CLIENT KILL looks like any other.
+		return because(connsKilled) || c.replicaOnly() && w.cluster.RepeatedReplicaOfAt > max(since, 0)
 	case "drain", "drain_deadline":
 		return w.shuttingDown
 	}

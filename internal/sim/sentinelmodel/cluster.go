@@ -64,6 +64,10 @@ type Cluster struct {
 	servers   []*server
 	sentinels []*Sentinel
 	lastEpoch uint64
+
+	// RepeatedReplicaOfAt is when a Sentinel last reconfigured a replica that already had the right
+	// master, or 0.
+	RepeatedReplicaOfAt time.Duration
 }
 
 // server is a node with the facts that are the same for all Sentinels.
