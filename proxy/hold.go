@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
@@ -400,7 +401,7 @@ func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
 		return false
 	}
-	u.view = v
+	u.view, u.closedBeforeResume = v, u.shared == nil && sys.PeerClosed(u.fd)
 	u.setState(upstreamOpen)
 	return true
 }

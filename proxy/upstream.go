@@ -59,6 +59,10 @@ type upstream struct {
 	roleVerified  bool // the role was verified, by the View's probe or on this connection
 	watched       bool // in upstreamIO.watched
 
+	// closedBeforeResume is set if the node closed it under an earlier View, but the loop had not
+	// noticed yet. Such a close is part of the failover.
+	closedBeforeResume bool
+
 	unblock unblockState // whether CLIENT UNBLOCK was requested for it
 
 	revokedLogin  *revokedLogin // set while it is leased to a session

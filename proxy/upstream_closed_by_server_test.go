@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -110,6 +111,39 @@ func TestClientSurvivesUpstreamKilledBySentinel(t *testing.T) {
 	env.waitForBlockedClients(two, 1)
 	tx.doExpect(array(ok), "EXEC")
 	env.doOnNode(two, "RPUSH", "queue", "x")
+	c.expect(array(bulk("queue"), bulk("x")))
+}
+
+// TestClientSurvivesKillThatIsNoticedLate covers a loop that learns that the same master serves
+// again before it learns that Sentinel closed the upstream during the failover.
+func TestClientSurvivesKillThatIsNoticedLate(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Limits.Loops = 1 })
+	c := env.dial()
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	paused, proceed := make(chan int), make(chan struct{})
+	resume := sync.OnceFunc(func() { close(proceed) })
+	defer resume()
+	env.proxy.loops[0].post(func(l *loop) {
+		s := l.onlySession()
+		paused <- s.upstream.fd
+		<-proceed
+		l.hold.onView(0, s.backend.master.tracker.View(), s.backend.priority)
+	})
+	fd := <-paused
+	tracker := env.proxy.masters[0].tracker
+	env.setFailoverState("select_slave")
+	env.sentinel.Publish("+elected-leader", "master "+masterName+" "+strings.Replace(node.Addr, ":", " ", 1))
+	eventually(t, "the fence", func() bool { return !tracker.View().Serving() })
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "normal")
+	eventually(t, "the close to arrive", func() bool { return sys.PeerClosed(fd) })
+	env.setFailoverState("")
+	env.sentinel.Publish("-failover-abort-no-good-slave", "master "+masterName+" "+strings.Replace(node.Addr, ":", " ", 1))
+	eventually(t, "the master to serve again", func() bool { return tracker.View().Serving() })
+	resume()
+	env.waitForBlockedClients(node, 1)
+	env.doOnNode(node, "RPUSH", "queue", "x")
 	c.expect(array(bulk("queue"), bulk("x")))
 }
 

@@ -344,7 +344,7 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 		u.session.pending.markUnsent(sys.UnackedBytes(u.fd))
 	}
 	closedByNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
-	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
+	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || u.closedBeforeResume || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
 		l.onUpstreamLost(u, reason)
 		return
 	}

@@ -156,6 +156,12 @@ func Writable(fd int) (ok bool) {
 	return ok
 }
 
+// PeerClosed is a poll for POLLRDHUP.
+func PeerClosed(fd int) (closed bool) {
+	withSocket(fd, func(s *Socket) { closed = s.eof || s.broken })
+	return closed
+}
+
 // UnackedBytes is the ioctl SIOCOUTQ.
 func UnackedBytes(fd int) (n int) {
 	withSocket(fd, func(s *Socket) { n = s.Unacked() })

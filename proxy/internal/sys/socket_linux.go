@@ -44,13 +44,25 @@ func Write(fd int, b []byte) (int, syscall.Errno) {
 // Writable reports whether at least a third of a socket's send buffer is free. If not, epoll will
 // report when it is, because tcp_poll records that a writer is waiting.
 func Writable(fd int) bool {
+	ready, errno := poll(fd, 0x4) // POLLOUT
+	return ready || errno != 0
+}
+
+// PeerClosed reports whether the peer has closed or reset the connection, even if unread data remains.
+func PeerClosed(fd int) bool {
+	ready, errno := poll(fd, 0x2000) // POLLRDHUP
+	return ready && errno == 0
+}
+
+// poll reports, without waiting, whether a socket has one of the events or an error.
+func poll(fd int, events int16) (ready bool, errno syscall.Errno) {
 	p := struct {
 		fd             int32
 		events, revent int16
-	}{fd: int32(fd), events: 0x4} // POLLOUT
+	}{fd: int32(fd), events: events}
 	var zeroTimeout syscall.Timespec
 	n, _, errno := syscall.RawSyscall6(syscall.SYS_PPOLL, uintptr(unsafe.Pointer(&p)), 1, uintptr(unsafe.Pointer(&zeroTimeout)), 0, 0, 0)
-	return n > 0 || errno != 0
+	return n > 0, errno
 }
 
 // GrowSendBuffer enlarges a socket's send buffer so that several TLS records fit into a third of

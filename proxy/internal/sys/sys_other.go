@@ -47,6 +47,7 @@ func Close(int)                              {}
 func UnackedBytes(int) int                   { return 0 }
 func ResetOnClose(int)                       {}
 func Writable(int) bool                      { return false }
+func PeerClosed(int) bool                    { return false }
 func GrowSendBuffer(int)                     {}
 func SetUserTimeout(int, time.Duration)      {}
 func Retransmits(int) int                    { return 0 }

@@ -38,6 +38,7 @@ func ResetEventFD(fd int)      { simnet.SetEventFD(fd, false) }
 func Read(fd int, b []byte) (int, syscall.Errno)  { return simnet.Read(fd, b) }
 func Write(fd int, b []byte) (int, syscall.Errno) { return simnet.Write(fd, b) }
 func Writable(fd int) bool                        { return simnet.Writable(fd) }
+func PeerClosed(fd int) bool                      { return simnet.PeerClosed(fd) }
 func Dup(fd int) (int, error)                     { return simnet.Dup(fd), nil }
 func Close(fd int)                                { simnet.Close(fd) }
 func FileConn(fd int) (net.Conn, error)           { return simnet.FileConn(fd), nil }
