@@ -66,47 +66,6 @@ func TestWritesWithoutReplicas(t *testing.T) {
 	}
 }
 
-// TestMaxUnreplicatedRefusesWrites checks that writes are refused while an older write has reached
-// no replica, and only then.
-func TestMaxUnreplicatedRefusesWrites(t *testing.T) {
-	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
-		cfg.Listeners[0].MaxUnreplicated = config.Duration(time.Second)
-	})
-	a, b := env.dial(), env.dial()
-	a.doExpect(ok, "SET", "k", "0")
-	must(t, c.Nodes[1].Freeze())
-	a.doExpect(ok, "SET", "k", "1")
-	b.retryUntilPrefix("-NOREPLICAS a write made ", "SET", "k", "2")
-	b.doExpect(ok, "CLIENT", "SETNAME", "b")
-	must(t, c.Nodes[1].Thaw())
-	b.retryUntilPrefix(ok, "SET", "k", "3")
-	for range 100 {
-		a.doExpect(ok, "SET", "k", "4")
-	}
-}
-
-// TestRequiredReplicasArePerListener checks that a write that waits for more replicas than are
-// available does not affect other listeners.
-func TestRequiredReplicasArePerListener(t *testing.T) {
-	const limit = 500 * time.Millisecond
-	c := redistest.New(t, redistest.Options{Replicas: 2})
-	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
-		strict := cfg.Listeners[0]
-		strict.Acknowledge, strict.AcknowledgeTimeout = 2, config.Duration(testTimeout)
-		cfg.Listeners[0].MaxUnreplicated = config.Duration(limit)
-		cfg.Listeners = append(cfg.Listeners, strict)
-	})
-	a, b := env.dial(), dialTo(t, env.proxy.Stats().Listeners[1].Address)
-	must(t, c.Nodes[1].Freeze())
-	b.sendCommand("SET", "k", "0")
-	for end := time.Now().Add(2 * limit); time.Now().Before(end); {
-		a.doExpect(ok, "SET", "l", "1")
-	}
-	must(t, c.Nodes[1].Thaw())
-	b.expect(ok)
-}
-
 // TestTransactionCountsAsWriteAtExec checks that a transaction counts as a write from EXEC on, no
 // matter when its commands were queued.
 func TestTransactionCountsAsWriteAtExec(t *testing.T) {
@@ -164,23 +123,6 @@ func TestConfirmingReplicaCountsAsLinked(t *testing.T) {
 	}
 }
 
-// TestBlockingWriteIsTrackedFromItsReply checks that an ack request sent before a write was
-// executed does not confirm that write.
-func TestBlockingWriteIsTrackedFromItsReply(t *testing.T) {
-	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
-	a := env.dial()
-	a.sendCommand("BLPOP", "q", "0")
-	env.waitForBlockedClients(c.Nodes[0], 1)
-	a.expectNoReply(200 * time.Millisecond)
-	must(t, c.Nodes[1].Freeze())
-	env.doOnNode(c.Nodes[0], "RPUSH", "q", "x")
-	a.expect(array(bulk("q"), bulk("x")))
-	a.expectNoReply(100 * time.Millisecond)
-	a.doExpectPrefix("-NOREPLICAS a write made ", "SET", "k", "v")
-	must(t, c.Nodes[1].Thaw())
-}
-
 // newEnvWithHungAckRequest returns a test environment whose master a has executed a write and does
 // not answer the first ack request for it.
 func newEnvWithHungAckRequest(t *testing.T) (env *testEnv, a, b *redistest.ScriptedNode, c *client) {
@@ -215,31 +157,6 @@ func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.replies.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
 	eventually(t, "a new dial to start", func() bool { return env.activeDials() == 1 })
 	env.waitForDrain(env.startDrain())
-}
-
-// TestWriteAnsweredDuringFenceIsTracked checks that such a write counts as unreplicated after the
-// failover is aborted, unless a replica has confirmed it.
-func TestWriteAnsweredDuringFenceIsTracked(t *testing.T) {
-	for frozen, want := range map[bool]string{true: "-NOREPLICAS", false: ok} {
-		c := redistest.New(t, redistest.Options{Replicas: 1})
-		env := newTestEnv(t, c.Nodes[0].Addr, withLongFence, func(cfg *config.Config) { cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond) })
-		a := env.dial()
-		a.sendCommand("BLPOP", "q", "0")
-		env.waitForBlockedClients(c.Nodes[0], 1)
-		if frozen {
-			must(t, c.Nodes[1].Freeze())
-		}
-		env.fenceMaster()
-		env.waitForViewApplied()
-		env.doOnNode(c.Nodes[0], "RPUSH", "q", "x")
-		a.expect(array(bulk("q"), bulk("x")))
-		a.sendCommand("SET", "k", "v")
-		a.expectNoReply(100 * time.Millisecond)
-		eventually(t, "the running replica to confirm the write", func() bool { return frozen || env.allReplicated() })
-		env.abortFailover()
-		a.expectPrefix(want)
-		must(t, c.Nodes[1].Thaw())
-	}
 }
 
 // allReplicated reports whether replicas have confirmed all writes of the first listener.

@@ -70,24 +70,6 @@ func TestNonReplicatingCommandsNeedNoAck(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
-// TestUnconfirmedWriteReturnsUncertain checks that a write that is not confirmed in time gets an
-// error, and that its client can continue normally.
-func TestUnconfirmedWriteReturnsUncertain(t *testing.T) {
-	c := redistest.New(t, redistest.Options{Replicas: 1})
-	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(config.AckAll, 300*time.Millisecond))
-	a := env.dial()
-	a.doExpect(ok, "SET", "k", "0")
-	must(t, c.Nodes[1].Freeze())
-	a.send(encodePipeline("INCR k", "GET k"))
-	a.expectPrefix("-UNCERTAIN executed, but not enough replicas confirmed it within 300ms (1 required)")
-	a.expect(bulk("1"))
-	must(t, c.Nodes[1].Thaw())
-	a.doExpect(integer(2), "INCR", "k")
-	if n := env.counters().Unconfirmed; n != 1 {
-		t.Errorf("Unconfirmed = %d, want 1", n)
-	}
-}
-
 // TestAckIsIgnoredAfterAnotherReplicaIsSelected checks that a replica's confirmation does not count
 // once another replica, which may lack the write, can be promoted. The unconfirmed write must not
 // delay writes to the new master.

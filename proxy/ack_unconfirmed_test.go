@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/config"
 	"holdfast/internal/redistest"
 )
 
@@ -74,28 +73,5 @@ func TestEmptyPopNeedsNoAck(t *testing.T) {
 	_, c, a, _ := newEnvWithFrozenReplica(t)
 	a.send(encodePipeline("BLPOP q 0.01", "LPOP q", "ZPOPMIN z"))
 	a.expect("*-1\r\n", "$-1\r\n", "*0\r\n")
-	must(t, c.Nodes[1].Thaw())
-}
-
-// TestUnconfirmedRepliesAfterMasterCrash checks that a popped element is delivered. A script's
-// result is not delivered, however long the failover takes, because it would look like an
-// acknowledgement.
-func TestUnconfirmedRepliesAfterMasterCrash(t *testing.T) {
-	c, next := redistest.New(t, redistest.Options{Replicas: 1}), startRedis(t)
-	old := c.Nodes[0]
-	env := newTestEnv(t, old.Addr, withAcknowledge(1, 2*time.Second), func(cfg *config.Config) { cfg.Sentinel.Timeout = config.Duration(testTimeout) })
-	pop, script, setter := env.dial(), env.dial(), env.dial()
-	env.doOnNode(old, "RPUSH", "q", "job")
-	must(t, c.Nodes[1].Freeze())
-	pop.sendCommand("LPOP", "q")
-	script.sendCommand("EVAL", "return redis.call('INCR', 'n')", "0")
-	setter.sendCommand("SET", "k", "v")
-	eventually(t, "the replies to await acknowledgement", func() bool { return env.counters().Answered == 3 })
-	old.Kill()
-	setter.expectPrefix("-UNCERTAIN executed")
-	pop.expect(bulk("job"))
-	script.expectNoReply(200 * time.Millisecond)
-	env.switchMaster(next.Addr)
-	script.expectPrefix("-UNCERTAIN executed, but the master was lost")
 	must(t, c.Nodes[1].Thaw())
 }

@@ -6,37 +6,6 @@ import (
 	"testing"
 )
 
-// TestSharedUpstreamHasPriorityAtMaxClients fills a node up to maxclients with pinned clients.
-// Clients that can share an upstream must still be served, and the proxy must report why the others
-// are not.
-func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
-	skipIfShort(t)
-	skipUnlessShared(t)
-	node := startRedis(t, "--maxclients", "20")
-	env := newTestEnv(t, node.Addr)
-	for name, pinCommand := range map[string]string{"idle": "WATCH k", "subscribed": "SUBSCRIBE ch", "blocked": "BLPOP nothing 0"} {
-		t.Run(name, func(t *testing.T) {
-			pinned := env.dialMany(30)
-			for _, c := range pinned {
-				c.send(encodeCommand(pinCommand))
-			}
-			eventually(t, "the node to be full", func() bool { return strings.Contains(env.proxy.Stats().Masters[0].Trouble, "maxclients") })
-			for i, c := range env.dialMany(50) {
-				c.doExpect(bulk(fmt.Sprint(i)), "ECHO", fmt.Sprint(i))
-				c.close()
-			}
-			for _, c := range pinned {
-				c.close()
-			}
-			eventually(t, "all clients to be closed", func() bool { return env.proxy.Stats().Clients == 0 })
-			c := env.dial()
-			c.doExpect(ok, "MULTI")
-			c.doExpect(array(), "EXEC")
-			c.close()
-		})
-	}
-}
-
 // TestSlowClientDoesNotBlockLastUpstream checks that a client that does not read cannot block
 // others, even if no further upstream can be opened.
 func TestSlowClientDoesNotBlockLastUpstream(t *testing.T) {

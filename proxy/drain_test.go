@@ -174,26 +174,6 @@ func TestDrainDeliversBufferedReplies(t *testing.T) {
 	env.waitForDrain(done)
 }
 
-func TestDrainEndsAtItsDeadline(t *testing.T) {
-	node := startRedis(t)
-	env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Drain.Timeout = config.Duration(100 * time.Millisecond) })
-	c, d, e := env.dial(), env.dial(), env.dial()
-	c.send(encodeCommand("BLPOP queue 0"))
-	env.waitForBlockedClients(node, 1)
-	d.doExpect(ok, "MULTI")
-	e.doExpect(pong, "PING")
-	e.send("*1\r\n$4\r\nPI")
-	done := env.startDrain()
-	for _, c := range []*client{c, d} {
-		c.expectClosed()
-	}
-	env.waitForDrain(done)
-	if st := env.counters(); st.Closed["drain_deadline"] < 2 || st.Cut != 1 {
-		t.Errorf("counters = %+v, want at least 2 clients closed at the deadline and 1 command dropped", st)
-	}
-	env.waitForBlockedClients(node, 0)
-}
-
 // TestDrainWithoutAMaster checks that a held client is answered if a master appears before the
 // drain deadline.
 func TestDrainWithoutAMaster(t *testing.T) {

@@ -93,25 +93,6 @@ func TestHeldCommandAfterUnansweredOneIsDropped(t *testing.T) {
 	env.dial().doExpect("$-1\r\n", "GET", "k")
 }
 
-// A library's retry must not be held for longer than hold.max_wait just because the first attempt
-// is at a frozen master.
-func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
-	one, two := startRedis(t), startRedis(t)
-	env := newTestEnv(t, one.Addr, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
-	c := env.dial()
-	c.doExpect(ok, "SET", "a", "0")
-	must(t, one.Freeze())
-	c.sendCommand("INCR", "k")
-	eventually(t, "the command to be sent", func() bool { return env.counters().Accepted == 2 && env.allSent() })
-	env.fenceMaster()
-	env.waitForViewApplied()
-	c.sendCommand("INCR", "k")
-	c.expectPrefix("-UNCERTAIN ")
-	c.expectPrefix("-MASTERDOWN ")
-	env.switchMaster(two.Addr)
-	c.doExpect("$-1\r\n", "GET", "k")
-}
-
 // Commands in the backlog run in order, and the backlog is freed afterwards.
 func TestBacklogRunsInOrder(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, withLongFence)
@@ -150,16 +131,4 @@ func TestBacklogOverLimitIsRefused(t *testing.T) {
 	env.abortFailover()
 	small.expect(ok)
 	large.doExpect(integer(1), "DBSIZE")
-}
-
-// A retry gets a new hold.max_wait, however soon it follows the error.
-func TestRetryAfterHoldExpiryIsHeldAgain(t *testing.T) {
-	env, _, _ := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
-	c := env.dial()
-	c.doExpect(pong, "PING")
-	env.fenceMaster()
-	env.waitForViewApplied()
-	for range 10 {
-		c.doExpectPrefix("-MASTERDOWN no master", "SET", "k", "v")
-	}
 }

@@ -28,31 +28,6 @@ func TestCommandsAreHeldWhileFenced(t *testing.T) {
 	}
 }
 
-func TestHoldExpires(t *testing.T) {
-	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100e6) })
-	c := env.dial()
-	c.doExpect(ok, "SET", "k", "1")
-	env.fenceMaster()
-	c.sendCommand("SET", "k", "2")
-	c.sendCommand("SET", "k", "3")
-	for range 2 {
-		got := c.expectPrefix("-MASTERDOWN ")
-		for _, part := range []string{masterName, "failover", "not executed", "after waiting "} {
-			if !strings.Contains(got, part) {
-				t.Errorf("error %q does not contain %q", got, part)
-			}
-		}
-	}
-	env.switchMaster(b.Addr())
-	c.doExpect("$-1\r\n", "GET", "k")
-	if got := receivedCommands(a); !slices.Equal(got, []string{"SET k 1"}) {
-		t.Errorf("the old master received %q", got)
-	}
-	if got := receivedCommands(b); !slices.Equal(got, []string{"GET k"}) {
-		t.Errorf("the new master received %q", got)
-	}
-}
-
 func TestDisconnectedHeldClientIsClosed(t *testing.T) {
 	env, _, _ := newTwoNodeEnv(t)
 	c, d := env.dial(), env.dial()

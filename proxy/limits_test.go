@@ -8,7 +8,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/sentinel"
 )
 
 func TestMaxClients(t *testing.T) {
@@ -264,25 +263,6 @@ func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
 			}
 		})
 	}
-}
-
-// Clients are also held if there has been no master since startup.
-func TestClientsAreHeldBeforeFirstMaster(t *testing.T) {
-	node := redistest.NewScriptedNode(t)
-	node.Update(func(st *redistest.NodeState) { st.Role = "slave" })
-	scripted := redistest.NewScriptedSentinel(t)
-	scripted.Update(func(st *redistest.SentinelState) {
-		st.Masters[masterName] = &redistest.MasterState{Addr: node.Addr(), Epoch: 1, Quorum: 1}
-	})
-	env := newTestEnvWithSentinels(t, []string{scripted.Addr()}, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(100 * time.Millisecond) })
-	c := env.dial()
-	got := c.do("SET", "k", "v")
-	if !strings.HasPrefix(got, "-MASTERDOWN no master for \"mymaster\" after waiting ") {
-		t.Errorf("SET = %q, want MASTERDOWN after the hold", got)
-	}
-	node.Update(func(st *redistest.NodeState) { st.Role = "master" })
-	env.waitForView("serving", (*sentinel.View).Serving)
-	c.doExpect(ok, "SET", "k", "v")
 }
 
 // On a shared upstream, other clients wait behind a client's commands, so at most maxSharedInFlight

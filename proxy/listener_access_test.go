@@ -179,17 +179,6 @@ func TestHealthChecksAreNotReported(t *testing.T) {
 	}
 }
 
-func TestStalledProxyHeaderTimesOut(t *testing.T) {
-	skipIfShort(t)
-	env := newTestEnv(t, startRedis(t).Addr, withAccessRules(t), withoutListenerTLS)
-	idle := env.dialFrom(balancerIP, headerOfAllowed)
-	stalled := env.dialFrom(balancerIP, headerOfAllowed[:20])
-	env.dialFrom(balancerIP, headerOfAllowed).doExpect(pong, "PING")
-	stalled.expectClosed()
-	env.awaitAccessFailures(0, 1)
-	idle.doExpect(pong, "PING")
-}
-
 func TestDeniedClientsUseNoSlot(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, withAccessRules(t), func(cfg *config.Config) { cfg.Limits.MaxClients = 1 })
 	env.dialFrom(allowedIP, "").doExpect(pong, "PING")

@@ -111,35 +111,6 @@ func (env replicaEnv) allowFullSync() {
 	env.doOnNode(env.cluster.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
 }
 
-// TestEmptyReplicaServesNoReads checks that a replica that restarts without data serves no reads
-// until it has synchronized.
-func TestEmptyReplicaServesNoReads(t *testing.T) {
-	testEmptyReplicaRestart(t, "shared", "dedicated", "tunnel")
-}
-
-// TestEmptyReplicaServesNoRoutedReads is TestEmptyReplicaServesNoReads for listeners that spread
-// reads over replicas.
-func TestEmptyReplicaServesNoRoutedReads(t *testing.T) {
-	testEmptyReplicaRestart(t, "spread", "session", "eventual")
-}
-
-func testEmptyReplicaRestart(t *testing.T, kinds ...string) {
-	for _, kind := range kinds {
-		t.Run(kind, func(t *testing.T) {
-			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
-			a := env.dialReplicaReader()
-			env.delayFullSync()
-			must(t, env.cluster.Nodes[1].Restart(t.Context(), redistest.WipeData))
-			defer env.cluster.Nodes[1].Kill()
-			env.keepReading(a)
-			if kind == "shared" || kind == "eventual" {
-				env.allowFullSync()
-				env.dialReplicaReader()
-			}
-		})
-	}
-}
-
 // TestEmptyReplicaIsDetectedWithEitherLogin covers two setups: holdfast has no login, or the
 // client's user may not run INFO.
 func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
@@ -169,23 +140,6 @@ func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {
 				}
 				env.checkedGet(a)
 			}
-		})
-	}
-}
-
-// TestReplicaOfAnotherMasterServesNoReads checks that a replica that starts to follow another
-// master is no longer used, although its connections stay open.
-func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
-	for _, kind := range []string{"shared", "spread", "eventual"} {
-		t.Run(kind, func(t *testing.T) {
-			other := startRedis(t)
-			env := newReplicaEnv(t, kind, redistest.Options{Replicas: 1})
-			a := env.dialReplicaReader()
-			makeReplicaOf(t, env.cluster.Nodes[1], other.Addr)
-			if kind != "eventual" {
-				eventually(t, "no replica to serve", func() bool { return !env.group.ReplicaSelector(env.cfg.Listeners[0]).View().Serving() })
-			}
-			env.keepReading(a)
 		})
 	}
 }

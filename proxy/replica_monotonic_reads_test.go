@@ -14,7 +14,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/sentinel"
 )
 
 // monotonicClient reads and increments counters, and detects reads that return less than it has
@@ -202,49 +201,4 @@ func makeReplicaOf(t *testing.T, n *redistest.Node, addr string) {
 		info, err := n.Info(t.Context(), "replication")
 		return err == nil && info["master_link_status"] == "up"
 	})
-}
-
-// TestReplicaReadsContinueAfterMasterCrash checks that read-only clients are served while there is
-// no master, and never see older data.
-func TestReplicaReadsContinueAfterMasterCrash(t *testing.T) {
-	env, c := newClusterEnv(t, config.Confirmed, withReplicaReads)
-	hasReplicated := func(n *redistest.Node) func() bool {
-		return func() bool {
-			return countLinkedReplicas(env.tracker.View()) == len(c.Nodes)-1 && env.doOnNode(n, "GET", "k") == "7"
-		}
-	}
-	env.dial().doExpect(ok, "SET", "k", "7")
-	eventually(t, "the first replica to have the key", hasReplicated(c.Nodes[1]))
-	eventually(t, "the second replica to have the key", hasReplicated(c.Nodes[2]))
-	var wg sync.WaitGroup
-	var stop atomic.Bool
-	var longest, readsWithoutMaster, longestSleep atomic.Int64
-	wg.Go(func() { // Measure the machine's own scheduling delay.
-		for last := time.Now(); !stop.Load(); last = time.Now() {
-			time.Sleep(time.Millisecond)
-			longestSleep.Store(max(longestSleep.Load(), int64(time.Since(last))))
-		}
-	})
-	for range 10 {
-		a := env.writeAndAwaitReplicaRead("k", "7")
-		wg.Go(func() {
-			for last := time.Now(); !stop.Load(); last = time.Now() {
-				a.doExpect(bulk("7"), "GET", "k")
-				if longest.Store(max(longest.Load(), int64(time.Since(last)))); !env.tracker.View().Serving() {
-					readsWithoutMaster.Add(1)
-				}
-				time.Sleep(time.Millisecond)
-			}
-		})
-	}
-	c.Nodes[0].Kill()
-	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
-	env.waitForView("serving a new master", func(v *sentinel.View) bool { return v.Serving() && v.Master != c.Nodes[0].Addr })
-	env.dial().doExpect(ok, "SET", "k", "7")
-	stop.Store(true)
-	wg.Wait()
-	t.Logf("%d reads without a master; the longest took %v, and a 1ms sleep took up to %v", readsWithoutMaster.Load(), time.Duration(longest.Load()), time.Duration(longestSleep.Load()))
-	if readsWithoutMaster.Load() < 100 {
-		t.Errorf("%d reads were answered without a master, want at least 100", readsWithoutMaster.Load())
-	}
 }

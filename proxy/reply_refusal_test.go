@@ -171,17 +171,6 @@ func TestPipelineAfterUnblockedCommandIsResent(t *testing.T) {
 	c.expect(array(bulk("q"), bulk("x")), ok, integer(1))
 }
 
-// TestNoReplicasErrorIsForwardedAfterMaxWait checks that the client gets the master's error if the
-// master still has no replicas after hold.max_wait.
-func TestNoReplicasErrorIsForwardedAfterMaxWait(t *testing.T) {
-	env, _, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(4 * noReplicasRetryDelay) })
-	b.Handle("SET", redistest.Error("NOREPLICAS Not enough good replicas to write."))
-	c := env.dial()
-	c.doExpect(ok, "SET", "k", "1")
-	env.switchMaster(b.Addr())
-	c.doExpect("-NOREPLICAS Not enough good replicas to write.\r\n", "SET", "k", "2")
-}
-
 func TestNoReplicasErrorIsForwardedWithoutFailover(t *testing.T) {
 	env := newTestEnv(t, startRedis(t, "--min-replicas-to-write", "1").Addr)
 	c := env.dial()

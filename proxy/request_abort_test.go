@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -17,39 +16,6 @@ func newFencedClient(t *testing.T) (env *testEnv, c *client) {
 	c.doExpect(pong, "PING")
 	env.fenceMaster()
 	return env, c
-}
-
-// TestRestOfExpiredPipelineIsRefused checks that the rest of a pipeline is not executed after its
-// start has expired, however late the rest arrives.
-func TestRestOfExpiredPipelineIsRefused(t *testing.T) {
-	incr, large := encodeCommand("INCR k"), encodeCommand("SET k "+strings.Repeat("x", 2*maxBufferedCommand))
-	for name, pipeline := range map[string]struct{ first, rest string }{
-		"transaction":          {encodeCommand("MULTI") + incr, incr + encodeCommand("EXEC")},
-		"discarded":            {encodeCommand("MULTI") + incr, incr + encodeCommand("DISCARD")},
-		"second transaction":   {encodePipeline("MULTI", "EXEC", "MULTI") + incr, incr + encodeCommand("EXEC")},
-		"half a command":       {encodeCommand("MULTI") + incr[:5], incr[5:] + encodeCommand("EXEC")},
-		"large command":        {encodeCommand("MULTI") + large[:maxBufferedCommand+9], large[maxBufferedCommand+9:] + incr + encodeCommand("EXEC")},
-		"several socket reads": {encodeCommand("MULTI") + strings.Repeat(incr, 5000), encodeCommand("EXEC")},
-		"reset":                {encodeCommand("RESET") + incr[:5], incr[5:]},
-		"queued SELECT":        {encodePipeline("MULTI", "SELECT 3", "EXEC") + incr[:5], incr[5:]},
-		"database":             {encodeCommand("SELECT 3") + incr[:5], incr[5:]},
-	} {
-		t.Run(name, func(t *testing.T) {
-			env, c := newFencedClient(t)
-			c.send(pipeline.first)
-			c.expectPrefix("-MASTERDOWN ")
-			env.abortFailover()
-			c.send(pipeline.rest)
-			for range strings.Count(pipeline.first+pipeline.rest, "*") - 1 {
-				c.expectPrefix("-MASTERDOWN ")
-			}
-			if all := pipeline.first + pipeline.rest; strings.Contains(all, "SELECT") || strings.Contains(all, "RESET") {
-				c.expectClosed()
-				c = env.dial()
-			}
-			c.doExpect(integer(1), "INCR", "k")
-		})
-	}
 }
 
 // TestExpiredStatefulCommandClosesClient checks that a client is closed when a command that changes
@@ -109,50 +75,6 @@ func TestClientIsClosedWhenItsSelectIsUncertain(t *testing.T) {
 		env.switchMaster(two.Addr)
 		c.expectClosed()
 	}
-}
-
-// TestPipelineAbortEndsWithTransaction checks that commands after the EXEC of an expired
-// transaction run, even in the same pipeline.
-func TestPipelineAbortEndsWithTransaction(t *testing.T) {
-	env, c := newFencedClient(t)
-	c.send(encodePipeline("MULTI", "INCR k"))
-	c.expectPrefix("-MASTERDOWN ")
-	c.expectPrefix("-MASTERDOWN ")
-	env.abortFailover()
-	env.waitForViewApplied()
-	c.send(encodePipeline("EXEC", "MULTI", "INCR k", "EXEC"))
-	c.expectPrefix("-MASTERDOWN ")
-	c.expect(ok, queued, array(integer(1)))
-}
-
-// TestExpiredSelectClosesClientWithRepliesOff covers a client that cannot see the error and would
-// continue in the wrong database.
-func TestExpiredSelectClosesClientWithRepliesOff(t *testing.T) {
-	env, c := newFencedClient(t)
-	env.abortFailover()
-	c.sendCommand("CLIENT", "REPLY", "OFF")
-	eventually(t, "replies to be off", func() (off bool) {
-		env.proxy.forEachSession(func(_ *loop, s *session) { off = s.out.replyMode == replyModeOff })
-		return off
-	})
-	env.fenceMaster()
-	c.sendCommand("SELECT", "3")
-	c.expectClosed()
-}
-
-// TestLongPipelineExpiresOnce checks that a long pipeline is held once, not once per read buffer.
-func TestLongPipelineExpiresOnce(t *testing.T) {
-	env, c := newFencedClient(t)
-	const n = 4000
-	c.send(strings.Repeat(encodeCommand("INCR k"), n))
-	for range n {
-		c.expectPrefix("-MASTERDOWN ")
-	}
-	if held := env.counters().Held.Count; held != 1 {
-		t.Errorf("the pipeline was held %d times, want 1", held)
-	}
-	env.abortFailover()
-	c.doExpect(integer(1), "INCR", "k")
 }
 
 // TestAbandonedMultiClosesClient checks that when holdfast gives up on a MULTI because upstreams

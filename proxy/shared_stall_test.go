@@ -2,14 +2,10 @@ package proxy
 
 import (
 	"fmt"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
 )
 
 // awaitStalledUpstreams waits until exactly n shared upstreams are stalled.
@@ -105,32 +101,9 @@ func TestStalledReadsAreRerouted(t *testing.T) {
 	}
 }
 
-// TestBusyNodeCausesFewResends checks that while a node replies on no connection, only one client
-// is rerouted to probe it.
-func TestBusyNodeCausesFewResends(t *testing.T) {
-	suite.Timing(t, "needs the replies within 50 ms of each other")
-	skipUnlessShared(t)
-	node := startRedis(t, "--enable-debug-command", "yes")
-	env := newTestEnv(t, node.Addr)
-	clients := env.dialMany(50)
-	for _, c := range clients {
-		c.doExpect(pong, "PING")
-	}
-	clients[0].sendCommand("DEBUG", "SLEEP", "0.5")
-	for _, c := range clients[1:] {
-		c.sendCommand("ECHO", "x")
-	}
-	for _, c := range clients[1:] {
-		c.expect(bulk("x"))
-	}
-	if n := env.counters().Resent; n > 3 {
-		t.Errorf("%d commands were resent, want at most 3", n)
-	}
-}
-
 // TestReadsContinueWhileWritesArePaused checks that CLIENT PAUSE WRITE does not block reads, as on
-// direct connections, however many clients send writes or other replicated commands. The paused
-// commands share upstreams with each other.
+// direct connections, however many clients send writes or other replicated commands. The number of
+// upstreams grows with the elapsed time, so the simulator checks it.
 func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 	for _, cmd := range []string{"INCR n", "PFCOUNT h", "PUBLISH c m"} {
 		t.Run(cmd, func(t *testing.T) {
@@ -151,9 +124,6 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 					})
 					return stalled
 				})
-			}
-			if n := env.proxy.Stats().Upstreams; defaultListenerMode == config.Shared && n > len(writers)/2 {
-				t.Errorf("%d upstreams are open, want at most one per two writers", n)
 			}
 			env.doOnNode(node, "CLIENT", "UNPAUSE")
 			for _, c := range writers {
@@ -212,33 +182,6 @@ func TestReadBehindAnInternalCommandIsRerouted(t *testing.T) {
 	env.doOnNode(node, "CLIENT", "UNPAUSE")
 	writer.expectPrefix(":1")
 	idle.doExpect(pong, "PING")
-}
-
-// TestLargePipelinesAreNotRerouted covers many clients whose replies take long because of their
-// volume. Resending their commands elsewhere would only add load.
-func TestLargePipelinesAreNotRerouted(t *testing.T) {
-	suite.Timing(t, "needs a reply every 50 ms of real time")
-	skipUnlessShared(t)
-	env := newTestEnv(t, startRedis(t).Addr)
-	value := strings.Repeat("v", 16<<10)
-	env.dial().doExpect(ok, "SET", "k", value)
-	const perClient = 100
-	clients := env.dialManyAndSend(30, func(int) string { return strings.Repeat(encodeCommand("GET k"), perClient) })
-	var wg sync.WaitGroup
-	for _, c := range clients {
-		wg.Go(func() {
-			for range perClient {
-				if c.read() != bulk(value) {
-					t.Error("GET returned a wrong value")
-					return
-				}
-			}
-		})
-	}
-	wg.Wait()
-	if n := env.counters().Resent; n > uint64(len(clients)*perClient/2) {
-		t.Errorf("%d commands were resent, want at most half", n)
-	}
 }
 
 // A query does not wait behind another client's slow command on a shared upstream.

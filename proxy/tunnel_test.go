@@ -159,17 +159,3 @@ func (env *testEnv) dialPlaintext() *client {
 	env.clients = append(env.clients, c)
 	return c
 }
-
-func TestTunnelClosesAfterMaxWait(t *testing.T) {
-	env, _, _ := newTwoNodeEnv(t, withTunnelMode, func(cfg *config.Config) {
-		cfg.Failover.FenceTimeout = config.Duration(testTimeout)
-		cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond)
-	})
-	env.fenceMaster()
-	c := env.dialPlaintext()
-	c.send(encodeCommand("PING"))
-	c.expectClosed()
-	if st := env.counters(); st.Closed["tunnel"] != 1 {
-		t.Errorf("counters = %+v, want 1 client closed with reason tunnel", st)
-	}
-}

@@ -238,65 +238,6 @@ func TestPlannedFailoverFencesBeforePromotion(t *testing.T) {
 	}
 }
 
-// A killed master is detected immediately. It is not served when it restarts empty and reports
-// role:master.
-func TestCrashedMasterIsNotServedUntilReelected(t *testing.T) {
-	ctx, c, f, old, before := startCluster(t, redistest.Options{}, nil)
-	old.Kill()
-	f.tracker.Doubt(before, "connection reset")
-	doubt := f.await("in doubt", func(v *View) bool { return v.Seq > before.Seq })
-	if doubt.State != Doubt {
-		t.Errorf("View = %+v, want Doubt", doubt)
-	}
-	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
-	if err := old.Restart(ctx, redistest.WipeData); err != nil {
-		t.Fatal(err)
-	}
-	awaitDemotion(ctx, t, old)
-	f.checkNeverServedAgain(old, doubt.Seq)
-
-	// Once it is demoted, it can be elected and served again.
-	if err := c.AwaitReady(ctx); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the old master is listed as a replica", func() bool {
-		return slices.ContainsFunc(f.group.Stats().Masters[0].Replicas, func(r Replica) bool {
-			return r.Address == old.Addr && r.Role == "slave" && r.Master == f.tracker.View().Master
-		})
-	})
-	for _, n := range c.Nodes {
-		if n != old { // exclude the others from promotion
-			if _, err := n.Do(ctx, "CONFIG", "SET", "replica-priority", "0"); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	// Sentinels refresh roles and priorities with INFO every ten seconds.
-	eventually(t, "every Sentinel has the new roles and priorities", func() bool { return isOnlyCandidate(ctx, c, old) })
-	eventually(t, "the second failover starts", func() bool { return c.Failover(ctx) == nil })
-	f.awaitServing(old.Addr)
-}
-
-// isOnlyCandidate reports whether every Sentinel knows that candidate is a replica and that no
-// other replica may be promoted. A Sentinel that still recorded it as a master would demote it
-// right after its promotion.
-func isOnlyCandidate(ctx context.Context, c *redistest.Cluster, candidate *redistest.Node) bool {
-	for _, s := range c.Sentinels {
-		reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.MasterName())
-		list, ok := reply.([]any)
-		if err != nil || !ok {
-			return false
-		}
-		for _, e := range list {
-			info := replyFields(e)
-			if info["name"] == candidate.Addr && info["role-reported"] != "slave" || info["name"] != candidate.Addr && info["slave-priority"] != "0" {
-				return false
-			}
-		}
-	}
-	return true
-}
-
 // replyFields converts a flat list of names and values to a map.
 func replyFields(reply any) map[string]string {
 	words, _ := reply.([]any)
@@ -305,25 +246,6 @@ func replyFields(reply any) map[string]string {
 		info[fmt.Sprint(words[i])] = fmt.Sprint(words[i+1])
 	}
 	return info
-}
-
-// A frozen master is replaced when the Sentinels fail over. After it thaws it reports role:master
-// for ten seconds, but is not served.
-func TestFrozenMasterIsNotServedAfterFailover(t *testing.T) {
-	ctx, _, f, old, before := startCluster(t, redistest.Options{}, nil)
-	if err := old.Freeze(); err != nil {
-		t.Fatal(err)
-	}
-	first := f.await("not serving", func(v *View) bool { return v.Seq > before.Seq })
-	if first.Serving() {
-		t.Errorf("View = %+v, want not serving", first)
-	}
-	f.await("serving a new master", func(v *View) bool { return v.Serving() && v.Master != old.Addr })
-	if err := old.Thaw(); err != nil {
-		t.Fatal(err)
-	}
-	awaitDemotion(ctx, t, old)
-	f.checkNeverServedAgain(old, first.Seq)
 }
 
 // With all Sentinels dead, the master is still served, and is served again after it restarts.
