@@ -127,8 +127,7 @@ func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 		s.keepReading(c)
 		s.require(s.onNode(s.second, "GET k") == replyNull, "the replica does not have the other master's data")
 	}, withMaxWait(200*ms), func(s *settings) {
-		s.nodes, s.redis.SyncDelay = 3, 1500*ms
-		s.sentinel.ConvertAfter = time.Hour // so that the Sentinel corrects neither node
+		s.nodes, s.sentinel.ConvertAfter = 3, time.Hour // so that the Sentinel corrects neither node
 	})
 }
 
