@@ -29,7 +29,7 @@ func TestWritesWithoutReplicas(t *testing.T) {
 				cfg.Listeners[0].AcknowledgeWithout = policy
 			})
 			a := env.dial()
-			a.doExpect(ok, "SET", "k", "0")
+			a.retryUntilPrefix(ok, "SET", "k", "0") // a busy machine may exceed the short timeout
 			env.doOnNode(c.Nodes[1], "REPLICAOF", "NO", "ONE")
 			if policy == config.Continue {
 				a.retryUntilPrefix(ok, "SET", "k", "1")

@@ -152,14 +152,14 @@ func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, limit))
 	a.Handle("PUBLISH", redistest.Raw("-NOPERM\r\n"))
-	c := env.dial()
+	c, start := env.dial(), time.Now()
 	c.sendCommand("INCR", "n")
 	for range 20 {
 		env.awaitCommand(a, "INCR")
 		env.dial().sendCommand("INCR", "n")
 	}
 	c.expectPrefix("-UNCERTAIN executed, but not enough replicas confirmed it within 500ms (1 required)")
-	if n := a.CountCommands("PUBLISH"); n > int(limit/ackWaitTimeout)+2 {
+	if n := a.CountCommands("PUBLISH"); n > int(time.Since(start)/ackWaitTimeout)+2 {
 		t.Errorf("%d ack requests were sent, want at most one per ackWaitTimeout", n)
 	}
 }

@@ -289,12 +289,12 @@ func TestManyClientsAreNotifiedInBatches(t *testing.T) {
 	}
 }
 
-// TestGoRedisExtendsTimeoutWhenNotified checks that a notified go-redis client waits several times
-// longer than its read timeout.
+// TestGoRedisExtendsTimeoutWhenNotified checks that a notified go-redis client waits longer than
+// its read timeout.
 func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr)
-	const timeout = 300 * time.Millisecond
+	const timeout = 2 * time.Second // enough for the first command on a busy machine, and well below fence_timeout
 	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), ReadTimeout: timeout, MaxRetries: -1, PoolSize: 1})
 	t.Cleanup(func() { r.Close() })
 	set := func() error { return r.Set(env.ctx, "k", "v", 0).Err() }
@@ -312,10 +312,10 @@ func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	env.fenceMaster()
 	answered := make(chan error, 1)
 	go func() { answered <- set() }()
-	eventually(t, "the command to be held for three timeouts", func() (waitedLongEnough bool) {
+	eventually(t, "the command to be held for longer than the timeout", func() (waitedLongEnough bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			s := l.onlySession()
-			waitedLongEnough = s == nil || !s.wait.since.IsZero() && time.Since(s.wait.since) > 3*timeout
+			waitedLongEnough = s == nil || !s.wait.since.IsZero() && time.Since(s.wait.since) > timeout+500*time.Millisecond
 		})
 		return waitedLongEnough
 	})

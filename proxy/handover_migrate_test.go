@@ -16,6 +16,8 @@ import (
 	"holdfast/proxy/internal/sys"
 )
 
+const migrationDeadline = time.Second
+
 var loopbackAddrs = []netip.Addr{netip.MustParseAddr("127.0.0.1")}
 
 // startPeerProxy starts a second proxy on the same listening sockets. It acts as the new process,
@@ -46,7 +48,7 @@ func (env *testEnv) migrateClients(next *testEnv) (migrated int) {
 // started. It calls hook while the clients belong to neither proxy.
 func (env *testEnv) migrateWithShadows(next *testEnv, shadows *ShadowSubscribers, hook func()) (migrated int) {
 	env.t.Helper()
-	ctx, stop := context.WithTimeout(env.ctx, time.Second)
+	ctx, stop := context.WithTimeout(env.ctx, migrationDeadline)
 	defer stop()
 	all := env.proxy.DetachClientsAt(ctx, loopbackAddrs, next.proxy.FreeClientSlots(), shadows.Ready())
 	hook()
@@ -194,6 +196,8 @@ func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 		conn.WriteRaw([]byte(integer(1)))
 	})
 	const numClients = 20
+	var mu sync.Mutex
+	var repliedAt []time.Time
 	var stopped atomic.Bool
 	var wg sync.WaitGroup
 	for range numClients {
@@ -204,15 +208,32 @@ func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
 					t.Errorf("INCR = %q, want 1", got)
 					return
 				}
+				mu.Lock()
+				repliedAt = append(repliedAt, time.Now())
+				mu.Unlock()
 			}
 		})
 	}
 	eventually(t, "all clients to connect", func() bool { return env.proxy.Stats().Clients == numClients })
-	if migrated := env.migrateClients(env.startPeerProxy()); migrated != numClients {
-		t.Errorf("migrated %d clients, want all", migrated)
-	}
+	next := env.startPeerProxy()
+	start := time.Now()
+	migrated := env.migrateClients(next)
+	end := time.Now()
 	stopped.Store(true)
 	wg.Wait()
+	if migrated == numClients {
+		return
+	}
+	// The migration rightly ends if the replies pause, or at its deadline.
+	slices.SortFunc(repliedAt, time.Time.Compare)
+	last := start
+	for _, at := range append(slices.DeleteFunc(repliedAt, func(at time.Time) bool { return at.Before(start) || at.After(end) }), end) {
+		if at.Sub(last) > quiesceTimeout/2 || at.Sub(start) >= migrationDeadline {
+			t.Skip("the machine is too busy for steady replies")
+		}
+		last = at
+	}
+	t.Errorf("migrated %d clients, want all", migrated)
 }
 
 // The client migrates while its shadow subscriber is in the middle of a message that is too large

@@ -184,7 +184,7 @@ func TestPartlySentCommandExpires(t *testing.T) {
 	disableStallRerouting(t)
 	for _, outcome := range []string{"answered", "aborted", "promoted"} {
 		t.Run(outcome, func(t *testing.T) {
-			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
+			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Hour) })
 			gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
 			b.Handle("GET", redistest.Raw(bulk("slow")))
 			stalled := env.dialStalledClient(a, "GET")
@@ -197,9 +197,17 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			if n != 1 {
 				t.Fatalf("%d commands are partly written, want 1", n)
 			}
+			setMaxWait := func(d time.Duration) {
+				env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+					l.proxy.listenerHolds[0].MaxWait = config.Duration(d)
+					l.hold.scheduleScan()
+				})
+			}
+			setMaxWait(time.Millisecond) // only now, because filling the socket may take any time
 			eventually(t, "all commands that are not fully written to expire", func() bool {
 				return env.numPartlySent() == 0 && env.proxy.Stats().Masters[0].Waiting == 0
 			})
+			setMaxWait(time.Hour)
 			switch outcome {
 			case "aborted":
 				env.abortFailover()

@@ -111,6 +111,9 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 			env := newTestEnv(t, node.Addr)
 			readers, writers := env.dialMany(5), env.dialMany(30)
 			readers[0].doExpect(ok, "SET", "k", "v")
+			if !env.proxy.masters[0].route([]byte(encodeCommand(cmd))).Pauses {
+				t.Error("the command is not known to be paused, so it would not share upstreams with writes")
+			}
 			env.doOnNode(node, "CLIENT", "PAUSE", "60000", "WRITE")
 			for _, c := range writers {
 				c.send(encodeCommand(cmd))

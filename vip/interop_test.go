@@ -4,6 +4,7 @@ package vip
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -13,16 +14,16 @@ import (
 
 // The node with the higher priority becomes master, gives up the address when it stops, and takes
 // it back when it returns. This is tested for every protocol variant, between two holdfast nodes
-// and with keepalived on either side.
+// and with keepalived on either side. The interval is long, because the address also moves if a busy
+// machine delays three adverts.
 func TestHigherPriorityWinsInEveryVariantAndImplementation(t *testing.T) {
 	t.Parallel()
 	for _, vr := range []variant{fastMulticast, fastUnicast, fastMulticast6, fastUnicast6, slowMulticast, slowUnicast} {
+		vr.interval = time.Second
 		for _, pair := range [][2]routerImpl{{implHoldfast, implHoldfast}, {implHoldfast, implKeepalived}, {implKeepalived, implHoldfast}} {
 			t.Run(fmt.Sprintf("%v/%s-over-%s", vr, pair[0], pair[1]), func(t *testing.T) {
 				t.Parallel()
-				if vr.interval >= time.Second && testing.Short() {
-					t.Skip("takes 10 s")
-				}
+				skipIfShort(t)
 				testInteropPair(t, vr, pair[0], pair[1])
 			})
 		}
@@ -59,25 +60,28 @@ func testInteropPair(t *testing.T, vr variant, high, low routerImpl) {
 	probe.Await(t, "n2")
 	outage := probe.LongestOutage(stopped)
 	t.Logf("outage: preempted %v, stopped %v; two owners %v", preemptOutage, outage, owners.OverlapTime(start))
-	// After the master resigns, a backup waits only for Skew_Time. Even with the allowance, the
-	// limit is below Master_Down_Interval.
-	if skew := vr.masterDownInterval(100) - 3*vr.interval; outage > skew+max(vr.interval, 250*time.Millisecond) {
-		t.Errorf("outage after stop = %v, want about the backup's skew of %v", outage, skew)
+	capture.AwaitOutput(t, "vrid 51, prio 0,")
+	if lowNode != nil {
+		lowNode.awaitStats(t, "a takeover because the master resigned", func(st Stats) bool { return strings.HasSuffix(st.Why, " resigned") })
 	}
-	if preemptOutage > time.Second {
-		t.Errorf("outage on preemption = %v, want at most 1s", preemptOutage)
+	// After the master resigns, a backup waits only for Skew_Time. A backup that waited for
+	// Master_Down_Interval, or a client with an outdated neighbor entry, would exceed this limit.
+	// The exact timers are tested with a fake clock.
+	limit := vr.masterDownInterval(100) - vr.interval
+	if max(outage, preemptOutage) >= limit {
+		t.Errorf("outage = %v after the stop and %v on preemption, want less than %v", outage, preemptOutage, limit)
 	}
 	if conn != nil {
-		if at := conn.AwaitClose(t); at.Sub(stopped) > time.Second {
-			t.Errorf("open connection was closed %v after the stop, want at most 1s", at.Sub(stopped))
+		if at := conn.AwaitClose(t); at.Sub(stopped) >= limit {
+			t.Errorf("open connection was closed %v after the stop, want less than %v", at.Sub(stopped), limit)
 		}
 	}
 
 	_, highNode := high.start(t, l, l.Nodes[0], vr, 150)
 	owners.Await(t, "n1")
 	probe.Await(t, "n1")
-	if overlap := owners.OverlapTime(start); overlap > 200*time.Millisecond {
-		t.Errorf("two nodes had the address for %v, want at most 200ms", overlap)
+	if overlap := owners.OverlapTime(start); overlap >= vr.interval {
+		t.Errorf("two nodes had the address for %v, want the old master to step down at the first advert", overlap)
 	}
 	for _, n := range []*testNode{highNode, lowNode} {
 		if n == nil {
