@@ -18,6 +18,7 @@ func (l *holdManager) tryAttach(s *session) {
 		return
 	}
 	if s.listener.shared && s.pending == nil && l.placement.takeSpare(s, sessionKey(s)) {
+		l.upstreams.flush(s) // the label must not wait for a command, which may be incomplete or absent
 		l.scheduleRead(s)
 		return
 	}
@@ -246,7 +247,7 @@ func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
 	if !l.registerUpstream(req, u) {
 		return
 	}
-	if !l.attachTo(s, u) { // the session's state changed during the dial
+	if req.stateVersion != s.state.Version() || !l.attachTo(s, u) { // the session's state changed during the dial
 		l.upstreams.closeUpstream(u)
 		l.tryAttach(s)
 		return

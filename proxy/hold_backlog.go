@@ -55,6 +55,11 @@ func (s *session) hasUnsentInput() bool {
 	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.unsent()) > 0
 }
 
+// hasHeldInput reports whether the wait timer runs for input that still cannot be sent.
+func (s *session) hasHeldInput() bool {
+	return !s.wait.since.IsZero() && s.hasUnsentInput() && !s.in.abort.active() && (s.upstream == nil || !s.upstream.usable())
+}
+
 // readClient is like readFrom, but reads the client's backlog before its socket.
 func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if s.in.backlog.size > 0 {
@@ -93,10 +98,35 @@ func (l *holdManager) fillBacklog(s *session) {
 	}
 	if n > 0 {
 		s.countBytesIn(n)
-		s.in.backlog.write(l.buf[:n])
-		l.heldBytes += n
-		l.startWaitingIfSuspended(s)
+		if input := s.in.skipDiscarded(l.buf[:n]); len(input) > 0 {
+			s.in.backlog.write(input)
+			l.heldBytes += len(input)
+			l.startWaitingIfSuspended(s)
+		} else {
+			s.in.backlog.socketDrained = false
+			l.scheduleRead(s) // stops the wait timer if no command follows
+		}
 	}
+	if errno == syscall.EAGAIN && s.pending == nil && !s.hasUnsentInput() {
+		s.in.mayHaveMore = false
+		l.cancelWaiting(s) // there is no command; the next one gets the whole hold.max_wait
+	}
+}
+
+// skipDiscarded returns chunk without the rest of a command that has already been answered.
+func (in *clientInput) skipDiscarded(chunk []byte) []byte {
+	if in.partial != partialDiscarded || len(in.buf) > 0 || in.backlog.size > 0 {
+		return chunk
+	}
+	scanner := in.scanner
+	n, done, err := scanner.Scan(chunk)
+	if err != nil {
+		return chunk // processInput reports the error
+	}
+	if in.scanner = scanner; done {
+		in.partial = partialBuffered
+	}
+	return chunk[n:]
 }
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.

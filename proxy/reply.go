@@ -182,6 +182,9 @@ func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ by
 		s.ensureState().MarkUnknown()
 		u.setState(upstreamRejected)
 	}
+	if typ == '-' && bytes.HasPrefix(frame, []byte("-BUSY ")) {
+		u.wrongLabel, u.tainted = true, true
+	}
 	if flags&flagOrderCheck != 0 {
 		u.shared.finishOrderCheck(s)
 	}
@@ -339,6 +342,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 			u.rejectRole("reports role:" + role)
 		}
 	}
+	u.replaceIfServerInfoMissing()
 }
 
 // applyRoleCheck handles the reply to the HELLO that holdfast sends after the client's AUTH.
@@ -351,6 +355,7 @@ func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 			u.rejectRole("reports role:" + role)
 		}
 	}
+	u.replaceIfServerInfoMissing()
 }
 
 // rejectRole abandons an upstream whose node has the wrong role, and notifies the tracker.

@@ -35,7 +35,7 @@ func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 		}
 	}
 	l.releasePending(s)
-	if s.upstream != nil || s.phase == phaseIdle {
+	if (s.upstream != nil || s.phase == phaseIdle) && !s.hasHeldInput() {
 		l.hold.finishWaiting(s) // the held commands got synthetic replies
 	}
 	return l.onAllAnswered(s)
@@ -69,6 +69,9 @@ func (l *replyHandler) onAllAnswered(s *session) bool {
 		return s.phase != phaseClosed
 	case s.in.stalled:
 		l.requests.unstall(s)
+	}
+	if s.phase == phaseIdle && s.hasHeldInput() {
+		l.hold.requestUpstream(s) // the tick skips idle sessions
 	}
 	return true
 }

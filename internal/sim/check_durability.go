@@ -17,6 +17,8 @@ const (
 	harmlessLag = 15 * ms
 	// recoveryTime is how long holdfast may take to notice that replicas follow again.
 	recoveryTime = 3 * time.Second
+	// revocationTime is how long holdfast waits for the announcement of a promotion, plus its next poll.
+	revocationTime = 7500 * ms
 )
 
 // failover is what the checks know about one failover.
@@ -69,6 +71,14 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	}
 }
 
+// awaitsRevocation reports whether, since the given time, holdfast may have waited for a Sentinel to
+// announce the promotion of an aborted failover.
+func (w *world) awaitsRevocation(since time.Duration) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		return f.Stage == sentinelmodel.Aborted && f.promotedAt != never && since < f.promotedAt+revocationTime
+	})
+}
+
 // sawEvents reports whether every holdfast could receive the leader's events.
 func (f *failover) sawEvents() bool {
 	return !f.missedEvents && !f.w.disturbed(eventsLost|partitioned, f.electedAt)
@@ -103,6 +113,11 @@ func (f *failover) loses(run *execution) bool {
 	return run.Entry != nil && f.promotedAt != never && f.Old == run.node && f.oldTerm == run.term && !contains(f.kept, run.Entry)
 }
 
+// isLost reports whether any failover has lost a write.
+func (w *world) isLost(run *execution) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.loses(run) })
+}
+
 // checkPromotion checks the writes that were acknowledged before a promotion.
 func (w *world) checkPromotion(f *failover) {
 	for _, cmd := range slices.Backward(w.commands) {
@@ -134,7 +149,6 @@ func (w *world) checkAcknowledged(cmd *command, frame string) {
 		return
 	}
 	w.count("writes")
-	c.lastWrite = cmd
 	if cmd.key != "" {
 		c.seen[cmd.key] = cmd
 		if newest := c.holdfast.acked[cmd.key]; newest == nil || newest.answeredBy.sequence < run.sequence {
@@ -202,11 +216,14 @@ func (w *world) checkUnconfirmed(cmd *command, frame string) {
 
 // checkWaitReply checks that as many replicas as WAIT reports have the client's last write.
 func (w *world) checkWaitReply(cmd *command, reported int) {
-	last := cmd.client.lastWrite
-	if last == nil || w.historyChanged(cmd.issuedAt) {
+	h, last := cmd.client.holdfast, cmd.waitsFor
+	if last == nil || last.answeredBy == nil || w.historyChanged(cmd.issuedAt) {
 		return
 	}
-	if have := w.copies(last.answeredBy); have < reported && last.id == cmd.id-1 {
+	switch have := w.copies(last.answeredBy); {
+	case have < reported:
 		w.violate("wait", "%v returns %d, but only %d replicas have %v", cmd, reported, have, last)
+	case reported > 0 && h.lastChange() < cmd.issuedAt && h.current.view().Master != last.answeredBy.node.Addr():
+		w.violate("wait", "%v returns %d for %v, which an earlier master ran", cmd, reported, last)
 	}
 }

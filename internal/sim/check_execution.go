@@ -18,7 +18,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		w.violate("transaction", "%v ran in the wrong transaction or outside its own", cmd)
 	case cmd.client.unauthenticated:
 		w.violate("login", "%v ran, although its client has not logged in", cmd)
-	case !cmd.writes() || cmd.kind == kindPop && run.Entry == nil:
+	case !cmd.writes() || run.Entry == nil && cmd.args[0] != "PUBLISH":
 	case cmd.kind == kindPop && cmd.client.closed && run.at-cmd.client.closedAt > abandonDelay+w.transferTime() && !w.disturbed(outage|reloading, cmd.client.closedAt) && cmd.end == cmd.client.written:
 		w.violate("abandoned-write", "%v took an element %v after its client left", cmd, run.at-cmd.client.closedAt)
 	case cmd.client.replicaOnly() && run.Entry != nil && !w.disturbed(demotedByHand, cmd.issuedAt):
@@ -44,7 +44,7 @@ func (cmd *command) mayRepeat() bool {
 // applied returns how often a write has had an effect.
 func (cmd *command) applied() (count int) {
 	for _, run := range cmd.runs {
-		if cmd.kind == kindWrite || run.Entry != nil {
+		if run.Entry != nil || cmd.args[0] == "PUBLISH" { // a script may have been refused its write
 			count++
 		}
 	}
@@ -63,13 +63,19 @@ func (w *world) checkNotExecuted(cmd *command) {
 // documented two seconds, and a probe's timeout.
 const minorityLimit = 3 * time.Second
 
+// maxQuickSends is how often a command may be sent again without a backoff.
+const maxQuickSends = 10
+
 // checkSend checks that holdfast sends a write only to the current master, and only while its client
 // wants it.
 func (w *world) checkSend(p *process, cmd *command, to *node) {
+	now := w.net.Now()
+	if cmd.sends > maxQuickSends+int((now-cmd.firstSentAt)/(10*ms)) {
+		w.violate("resend-rate", "%v has been sent %d times in %v", cmd, cmd.sends, now-cmd.firstSentAt)
+	}
 	if !cmd.writes() || cmd.client.replicaOnly() {
 		return
 	}
-	now := w.net.Now()
 	switch v := p.view(); {
 	case cmd.abandoned:
 		w.violate("abandoned-write", "%v is sent, although its client left while it was held", cmd)
@@ -94,6 +100,8 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	f := w.failovers[len(w.failovers)-1]
 	switch {
 	case !f.sawEvents() || f.Stage == sentinelmodel.Aborted || f.Late || w.cluster.Current() != nil && w.cluster.Current() != f.Failover:
+		return true
+	case n != f.Old && n == w.master(): // also if an overlapping failover has announced it
 		return true
 	case n == f.Old:
 		return now-f.electedAt < eventDelay || f.exceedsFence()

@@ -30,8 +30,19 @@ func (w *world) checkReply(cmd *command, frame string) {
 			w.checkNotExecuted(member)
 		}
 	}
+	if cmd.kind == kindExec || cmd.kind == kindDiscard { // a WATCH stays if they are not executed
+		cmd.client.keepsWatch = (cmd.client.keepsWatch || cmd.tx.watch != nil) && cmd.outcome == notExecuted
+	}
 	if cmd.kind == kindScan {
 		cmd.client.scan.awaitsPage = false
+	}
+}
+
+// checkUnrequested checks a reply without a command. A full node sends one to a new connection, and
+// a tunnel forwards it.
+func (w *world) checkUnrequested(c *client, frame string) {
+	if !c.tunnel() || frame != "-ERR max number of clients reached\r\n" || !w.disturbed(nodeFull, c.connectedAt) {
+		w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
 	}
 }
 
@@ -44,7 +55,8 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 	}
 	var run *execution
 	for _, r := range cmd.runs {
-		if string(r.Reply) == frame && (run == nil || run.sequence < after) {
+		// A blocking command that waits again may pop the same element on the old and the new master.
+		if string(r.Reply) == frame && (run == nil || run.sequence < after || cmd.mayRepeat() && w.isLost(run)) {
 			run = r
 		}
 	}
@@ -107,7 +119,7 @@ func (w *world) checkExec(cmd *command, frame string) bool {
 		for _, member := range tx.members {
 			w.checkNotExecuted(member)
 		}
-		return tx.watch != nil
+		return tx.watch != nil || cmd.client.keepsWatch
 	}
 	rest, found := strings.CutPrefix(frame, "*"+strconv.Itoa(len(tx.members))+"\r\n")
 	elements := []byte(rest)
@@ -161,7 +173,10 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 		if strings.Contains(frame, "after waiting") && w.net.Now()-c.busySince < c.maxWait() {
 			return false
 		}
-		return because(outage) || c.stateRefused || c.replicaOnly() && because(lagging|reloading)
+		if strings.Contains(frame, "no replica for") && c.replicaOnly() && w.disturbed(outage, c.busySince-recoveryTime) {
+			return true // holdfast has not yet probed the replica again
+		}
+		return because(outage) || c.stateRefused || w.awaitsRevocation(c.busySince) || c.replicaOnly() && because(lagging|reloading)
 	case "NOREPLICAS":
 		return (c.acknowledges() || c.listener.MaxUnreplicated > 0 || w.minReplicas > 0) && w.disturbed(outage|lagging, c.busySince-recoveryTime)
 	case "READONLY":
@@ -200,18 +215,29 @@ func (tx *transaction) openedAt() time.Duration {
 
 func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
+	resendable := cmd.sends <= maxResends && !c.exceedsReplayBytes()
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false
 	case strings.Contains(frame, "executed, but"):
 		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
-	case cmd.kind == kindRead && !cmd.queued() && cmd.sends <= maxResends && !c.exceedsReplayBytes(), cmd.kind == kindPop && cfg.Failover.ReissueBlocking && cmd.sends <= maxResends && len(cmd.runs) == 0 && !c.left:
+	case cmd.kind == kindRead && !cmd.queued() && resendable, cmd.kind == kindPop && cfg.Failover.ReissueBlocking && resendable && len(cmd.runs) == 0 && !c.left:
 		return false
-	case because(connLost | stalled | eventsLost):
+	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
 		return true
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
 	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
+}
+
+// ranBehindRefusal reports whether cmd, or its transaction, ran although the master had refused an
+// earlier write of its pipeline with NOREPLICAS.
+func (cmd *command) ranBehindRefusal() bool {
+	commands := []*command{cmd}
+	if cmd.tx != nil {
+		commands = cmd.tx.members
+	}
+	return slices.ContainsFunc(commands, func(c *command) bool { return c.writes() && len(c.runs) > 0 && c.runs[0].overtook })
 }
 
 // maxResends is how often holdfast sends a command again before it suspects the command.

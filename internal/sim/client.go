@@ -44,17 +44,18 @@ type clientRecord struct {
 	busySince       time.Duration // since when it has had unanswered commands
 	lastReplyAt     time.Duration
 	closeReason     string // "" until holdfast closes it
+	ackedAtClose    int    // how many of its bytes TCP had acknowledged by then
 	confused        bool   // Redis has refused a change of state, so later commands have no defined result
 	stateRefused    bool   // holdfast has refused one, and must close the client
 	unauthenticated bool   // it deliberately has no valid login
+	keepsWatch      bool   // of an earlier transaction
 	usedLarge       bool
 	stuck           bool
 	blockedAt       time.Duration     // when it last issued a blocking command
 	writtenWhenIdle int               // bytes that it had sent at busySince
 	passwords       map[string]string // with which it has logged in
 
-	lastWrite     *command // the newest that succeeded
-	writeSequence int      // of its execution
+	writeSequence int // of the execution of its newest successful write
 	readSequence  int
 	seen          map[string]*command // by key: the newest write that it has made or read
 	channels      map[string]bool     // true while the subscription is confirmed
@@ -167,7 +168,7 @@ func (c *client) onFrame(frame string) {
 		return
 	}
 	if len(c.pending) == 0 {
-		c.w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
+		c.w.checkUnrequested(c, frame)
 		return
 	}
 	cmd := c.pending[0]

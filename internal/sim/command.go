@@ -5,6 +5,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -51,18 +52,19 @@ type connState struct {
 
 // command is one command of a client, and what has become of it.
 type command struct {
-	id      int
-	client  *client
-	kind    kind
-	args    []string
-	state   connState    // in which the client expects it to run
-	key     string       // with its database, if it is a GET or a SET of a string
-	tx      *transaction // set for MULTI, EXEC, DISCARD and what they enclose
-	want    string       // the reply, if it is known in advance
-	large   bool         // it or its reply may be too large to buffer
-	timeout time.Duration
-	script  string
-	mustSee *command // for a read: the newest write to its key that its holdfast had acknowledged when it was issued
+	id       int
+	client   *client
+	kind     kind
+	args     []string
+	state    connState    // in which the client expects it to run
+	key      string       // with its database, if it is a GET or a SET of a string
+	tx       *transaction // set for MULTI, EXEC, DISCARD and what they enclose
+	want     string       // the reply, if it is known in advance
+	large    bool         // it or its reply may be too large to buffer
+	timeout  time.Duration
+	script   string
+	waitsFor *command // for WAIT: the client's last write
+	mustSee  *command // for a read: the newest write to its key that its holdfast had acknowledged when it was issued
 
 	end                 int           // number of bytes that the client has sent up to its end
 	issuedAt, writtenAt time.Duration // when the client began and finished sending it; writtenAt is never until then
@@ -91,6 +93,7 @@ type execution struct {
 	term     int // of the node
 	onMaster bool
 	empty    bool // the node had no data
+	overtook bool // an earlier write of the client had been sent, and had not run
 	state    connState
 	at       time.Duration
 	sequence int
@@ -153,6 +156,9 @@ func (w *world) onExecute(e *redismodel.Execution) {
 	n := w.findNode(func(n *node) bool { return n.Node == e.Node })
 	run := &execution{Execution: *e, node: n, term: n.term, onMaster: n.IsMaster(), empty: n.Last() == nil,
 		state: connState{e.Conn.DB, e.Conn.Proto, e.Conn.User}, at: w.net.Now(), sequence: w.executions}
+	run.overtook = w.minReplicas > 0 && slices.ContainsFunc(cmd.client.pending, func(earlier *command) bool {
+		return earlier.id < cmd.id && earlier.writes() && earlier.sends > 0 && len(earlier.runs) == 0
+	})
 	cmd.runs = append(cmd.runs, run)
 	if w.net.Tracing() {
 		w.net.Logf(n.Host.Name, "runs %v on connection %d, db %d: %s", cmd, e.Conn.ID, e.Conn.DB, shorten(string(e.Reply), 40))
@@ -211,6 +217,9 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()
+		}
+		if p.serving && p.reconnectedAt < p.changedAt {
+			p.reconnectedAt = w.net.Now()
 		}
 	})
 }
