@@ -107,10 +107,6 @@ func (env replicaEnv) delayFullSync() {
 	env.doOnNode(env.cluster.Nodes[0], "CONFIG", "SET", "repl-diskless-sync", "yes", "repl-diskless-sync-delay", "1000")
 }
 
-func (env replicaEnv) allowFullSync() {
-	env.doOnNode(env.cluster.Nodes[0], "CONFIG", "SET", "repl-diskless-sync-delay", "0")
-}
-
 // TestEmptyReplicaIsDetectedWithEitherLogin covers two setups: holdfast has no login, or the
 // client's user may not run INFO.
 func TestEmptyReplicaIsDetectedWithEitherLogin(t *testing.T) {

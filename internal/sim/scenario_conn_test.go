@@ -56,7 +56,7 @@ func (s *scenario) dialAddress(address string) *scriptedConn {
 	s.apps.Connect(address, func(socket *simnet.Socket, e error) {
 		if c.socket, err = socket, e; e == nil {
 			socket.OnReady = c.onReady
-			s.clients[socket.LocalAddr().String()] = &client{name: c.name, closed: true} // the test decides whether holdfast may close it
+			s.clients[socket.LocalAddr().String()] = &client{w: s.world, name: c.name, socket: socket, closed: true} // the test decides whether holdfast may close it
 		}
 	})
 	s.await("a connection", func() bool { return c.socket != nil || err != nil })
