@@ -41,6 +41,7 @@ type Options struct {
 	Quorum          int    // 0 means 2
 	DownAfter       time.Duration
 	FailoverTimeout time.Duration
+	DenyEvents      bool // an ACL forbids PSUBSCRIBE
 
 	// Period is Sentinel's 1 s period of PING, and of INFO during a failover. Sentinel's other
 	// limits, such as the 30 s of TILT mode, scale with it. The timer does not.

@@ -21,6 +21,8 @@ func (c *conn) execute(b []byte, args []string) []byte {
 		return appendStrings(b, "pong", "")
 	case name == "PING":
 		return append(b, "+PONG\r\n"...)
+	case name == "PSUBSCRIBE" && c.sentinel.opts.DenyEvents:
+		return appendError(b, "NOPERM this user has no permissions to run the 'psubscribe' command")
 	case name == "PSUBSCRIBE" && len(args) > 1:
 		for _, pattern := range args[1:] {
 			if !slices.Contains(c.patterns, pattern) {

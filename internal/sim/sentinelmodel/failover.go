@@ -32,6 +32,7 @@ type Failover struct {
 	Old, New Node // New is nil before Selected
 	Stage    Stage
 	Late     bool // the node executed its promotion after the failover was aborted
+	Paused   bool // set by a test: the leader takes no further step
 
 	state      state
 	stateSince time.Duration
@@ -119,6 +120,9 @@ func (f *Failover) end() {
 	}
 }
 
+// Abort ends a failover at the stage Elected, as if no replica were suitable.
+func (f *Failover) Abort() { f.Leader.abort("no-good-slave") }
+
 func (s *Sentinel) abort(reason string) {
 	f := s.failover
 	s.event("-failover-abort-"+reason, s.master)
@@ -134,6 +138,9 @@ func (s *Sentinel) advanceFailover() {
 			s.startFailover(false)
 			s.requestVotes()
 		}
+		return
+	}
+	if f.Paused {
 		return
 	}
 	timedOut := s.since(f.stateSince) > s.opts.FailoverTimeout
