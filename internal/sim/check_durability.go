@@ -65,7 +65,11 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	case sentinelmodel.Done, sentinelmodel.Aborted:
 		if f.end != nil {
 			f.missedEvents, f.spoiled = !f.sawEvents(), !f.clean()
-			f.end(100 * ms)
+			var fenced time.Duration
+			if f.Stage == sentinelmodel.Aborted && f.missedEvents { // holdfast may not learn of the abort
+				fenced = max(0, f.electedAt+w.fenceTimeout()-now)
+			}
+			f.end(fenced + 100*ms)
 			f.end = nil
 		}
 	}
@@ -86,7 +90,11 @@ func (f *failover) sawEvents() bool {
 
 // exceedsFence reports whether the failover has outlasted failover.fence_timeout.
 func (f *failover) exceedsFence() bool {
-	return min(f.switchedAt, f.w.net.Now())-f.electedAt >= time.Duration(f.w.holdfasts[0].current.cfg.Failover.FenceTimeout)
+	return min(f.switchedAt, f.w.net.Now())-f.electedAt >= f.w.fenceTimeout()
+}
+
+func (w *world) fenceTimeout() time.Duration {
+	return time.Duration(w.holdfasts[0].current.cfg.Failover.FenceTimeout)
 }
 
 // clean reports whether the failover is planned, and none of the exceptions in docs/promises.md
