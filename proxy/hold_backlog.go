@@ -107,8 +107,10 @@ func (l *holdManager) fillBacklog(s *session) {
 			l.scheduleRead(s) // stops the wait timer if no command follows
 		}
 	}
+	if errno == syscall.EAGAIN && s.in.backlog.size == 0 {
+		s.in.mayHaveMore = false // otherwise a wait could start later without a command
+	}
 	if errno == syscall.EAGAIN && s.pending == nil && !s.hasUnsentInput() {
-		s.in.mayHaveMore = false
 		l.cancelWaiting(s) // there is no command; the next one gets the whole hold.max_wait
 	}
 }

@@ -235,3 +235,36 @@ func TestRestOfRefusedCommandDoesNotWait(t *testing.T) {
 	env.abortFailover()
 	c.expect(bulk("v"))
 }
+
+// A client that was handed over with a command in flight has nothing to wait for once it has the
+// reply. If the wait timer started, its next command would expire early.
+func TestReplyAfterReloadStartsNoWait(t *testing.T) {
+	skipIfTLS(t)
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongFence, func(cfg *config.Config) {
+		cfg.Listeners[0].Mode, cfg.Hold.MaxWait = config.Dedicated, config.Duration(time.Hour)
+	})
+	c := env.dial()
+	defer c.close()
+	c.doExpect(ok, "CLIENT", "SETNAME", "waiter")
+	c.sendCommand("WAIT", "1", "0")
+	env.waitForBlockedClients(node, 1)
+	var next *testEnv
+	env.reloadWithHook(func(successor *testEnv, _ Client) {
+		next = successor
+		next.fenceMaster()
+	})
+	eventually(t, "the client to be restored and read", func() (read bool) {
+		next.forEachSession(func(s *session) { read = s.in.backlog.socketDrained })
+		return read
+	})
+	id := strings.TrimPrefix(strings.Fields(env.clientListLine(node, "waiter"))[0], "id=")
+	env.doOnNode(node, "CLIENT", "UNBLOCK", id)
+	c.expect(integer(0))
+	next.syncLoops()
+	next.syncLoops() // a read that the reply scheduled runs in the following round
+	if !next.waitStart().IsZero() {
+		t.Error("the client waits without a command")
+	}
+	next.abortFailover()
+}
