@@ -393,7 +393,7 @@ func (l *holdManager) startWaitingIfSuspended(s *session) {
 	case u == nil || u.usable() || s.listener.tunnel:
 	case u.shared == nil && u.state == upstreamSuspended && !s.pending.currentFullySent():
 		l.startWaiting(s)
-	case s.hasUnsentInput() && !s.backend.view.Serving() && !s.midReply():
+	case s.hasUnsentInput() && s.cannotBeServed() && !s.midReply():
 		l.startWaiting(s) // its input is held behind replies that a frozen master may never send
 	}
 }

@@ -72,10 +72,22 @@ func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errn
 	return n, full, errno
 }
 
+// cannotBeServed reports whether the client's input has to wait, and not just for a reply or for a
+// dial that is expected to succeed.
+func (s *session) cannotBeServed() bool {
+	switch {
+	case !s.backend.view.Serving() || s.phase == phaseRetryWait:
+		return true
+	case s.phase == phaseWaiting || s.phase == phaseDialing:
+		return s.backend.lastDialError != ""
+	}
+	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
+}
+
 // wantsBacklog reports whether the client cannot be served now and its input should be read into
 // its backlog.
 func (l *holdManager) wantsBacklog(s *session) bool {
-	if s.phase == phaseClosed || s.phase != phaseRetryWait && s.backend.view.Serving() {
+	if s.phase == phaseClosed || !s.cannotBeServed() {
 		return false
 	}
 	return s.in.mayHaveMore && !s.in.backlog.socketDrained && !s.closure.closing && !s.in.abort.active() && s.readPos.batch == nil && !s.isQuiescing(l.now)

@@ -362,6 +362,7 @@ func (l *replyHandler) closeOrReconnect(u *upstream) {
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)
+		l.hold.startWaitingIfSuspended(s)
 		l.hold.scheduleScan()
 	default: // the master has changed or is not responding
 		if l.hold.backOff(s); tracker.View() != u.view {
