@@ -7,11 +7,8 @@ import (
 	"testing"
 )
 
-// Environment variables that the runner sets.
-const (
-	Env       = "HOLDFAST_TEST_SUITE"  // BasicSuite or FullSuite
-	SharedEnv = "HOLDFAST_TEST_SHARED" // set while other tests run concurrently
-)
+// Env is the environment variable in which the runner names the suite.
+const Env = "HOLDFAST_TEST_SUITE"
 
 // Values of Env.
 const (
@@ -39,18 +36,6 @@ func BasicOnly(tb testing.TB) {
 	}
 }
 
-// Timing marks a top-level test whose result depends on a short real-time timer in holdfast. Such a
-// test runs only in "make test-full", with no other test running. The reason must complete the
-// sentence "it ...".
-func Timing(tb testing.TB, reason string) {
-	tb.Helper()
-	FullOnly(tb, reason)
-	if os.Getenv(SharedEnv) != "" {
-		tb.Attr(AttrAlone, "true")
-		tb.Skip("runs alone later: it", reason)
-	}
-}
-
 // Setting is something that "make test-full" varies between runs.
 type Setting string
 
@@ -65,7 +50,6 @@ const (
 const (
 	AttrUses     = "uses"
 	AttrNoRepeat = "no-repeat"
-	AttrAlone    = "alone"
 	AttrSummary  = "summary" // a line that the runner prints with its totals
 )
 

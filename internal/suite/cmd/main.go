@@ -98,19 +98,12 @@ func (p plan) run(ctx context.Context, b *builder, all []packageTests, o options
 	fmt.Fprintf(out, "running %d tests\n", len(jobs))
 
 	rep := &report{out: out, verbose: o.verbose, startedAt: time.Now()}
-	runShared := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=1") }
-	runAlone := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite, suite.SharedEnv+"=") }
-	var alone []job
+	run := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite) }
 	done := func(r result) []job {
-		if r.outcome == skipped && r.hasAttr(suite.AttrAlone, "true") {
-			alone = append(alone, r.job)
-			return nil
-		}
 		rep.add(r)
 		return p.repeatJobs(r, b)
 	}
-	schedule(ctx, jobs, o.parallel, runShared, done)
-	schedule(ctx, alone, 1, runAlone, done)
+	schedule(ctx, jobs, o.parallel, run, done)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}

@@ -24,13 +24,13 @@ func TestOutcomes(t *testing.T) {
 		wantOK     bool
 		wantOutput []string
 	}{
-		"pass and skip":              {basicPlan, "Passes|Only|Timing", true, []string{"2 passed, 0 failed, 2 skipped"}},
+		"pass and skip":              {basicPlan, "Passes|Only", true, []string{"2 passed, 0 failed, 1 skipped"}},
 		"failures":                   {basicPlan, "Passes|Fails$|Exits", false, []string{"the cause", "1 passed, 2 failed, 0 skipped"}},
 		"basic suite does not rerun": {basicPlan, "FailsOnce", false, []string{"0 passed, 1 failed"}},
 		"no match":                   {basicPlan, "Nothing", false, nil},
 		"full suite does not rerun":  {repeating, "FailsOnce|FullOnly", false, []string{"1 passed, 1 failed, 0 skipped"}},
 		"summary":                    {basicPlan, "Passes", true, []string{"TestPasses [basic]: 3 samples\n"}},
-		"timing runs alone":          {repeating, "Timing|BasicOnly", true, []string{"2 passed, 0 failed, 1 skipped"}},
+		"full suite skips basic":     {repeating, "FullOnly|BasicOnly", true, []string{"1 passed, 0 failed, 1 skipped"}},
 		"panic":                      {repeating, "Panics", false, []string{"0 passed, 1 failed"}},
 		"repeats only tests that use the setting": {repeating, "Uses", false, []string{"TestUsesMode [other]", "3 passed, 1 failed"}},
 	} {

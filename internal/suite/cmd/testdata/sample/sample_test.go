@@ -19,11 +19,6 @@ func TestIsFullOnly(t *testing.T) { suite.FullOnly(t, "is a sample") }
 
 func TestIsBasicOnly(t *testing.T) { suite.BasicOnly(t) }
 
-func TestTiming(t *testing.T) {
-	suite.Timing(t, "is a sample")
-	suite.Uses(t, suite.Mode)
-}
-
 func TestFailsOnce(t *testing.T) {
 	if firstRun(t) {
 		t.Error("first run")
