@@ -220,7 +220,7 @@ func (l *loop) checkPendingWakeUp(s *session) error {
 		return errors.New("wake-up: the pending queue is empty or begins with a synthetic reply that could be sent")
 	case u == nil || !u.usable() || s.phase == phaseRetryWait:
 	case p.hasRetries():
-		if p.current == len(p.entries) {
+		if p.current == len(p.entries) && u.streamMode == streamNone && len(u.in) == 0 { // the rest of a message triggers the retry
 			return errors.New("wake-up: refused commands await no reply, but no retry is scheduled")
 		}
 	case s.in.scheduled: // the commands that label a spare are sent with the client's next one
