@@ -90,6 +90,14 @@ func (l *holdManager) cancelWaiting(s *session) {
 	}
 }
 
+// cancelWaitingIfNoInput stops the wait timer if no command is left to wait, so that the next one
+// gets the whole hold.max_wait. It is called whenever a client's input has been read.
+func (l *holdManager) cancelWaitingIfNoInput(s *session) {
+	if !s.wait.since.IsZero() && s.pending == nil && s.readPos.batch == nil && !s.in.mayHaveMore && !s.hasUnsentInput() {
+		l.cancelWaiting(s)
+	}
+}
+
 // backOff delays the next attempt of a session that the node refused. Other sessions are not
 // delayed, because the refusal may be specific to this client.
 func (l *holdManager) backOff(s *session) {

@@ -122,9 +122,6 @@ func (l *holdManager) fillBacklog(s *session) {
 	if errno == syscall.EAGAIN && s.in.backlog.size == 0 {
 		s.in.mayHaveMore = false // otherwise a wait could start later without a command
 	}
-	if errno == syscall.EAGAIN && s.pending == nil && !s.hasUnsentInput() {
-		l.cancelWaiting(s) // there is no command; the next one gets the whole hold.max_wait
-	}
 }
 
 // skipDiscarded returns chunk without the rest of a command that has already been answered.

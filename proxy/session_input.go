@@ -143,6 +143,7 @@ func (l *requestHandler) readOrDiscard(s *session) {
 		l.discardInput(s)
 	}
 	l.updatePipelineAbort(s)
+	l.hold.cancelWaitingIfNoInput(s)
 }
 
 // read reads and handles a client's input, one buffer per round, so that a client that sends

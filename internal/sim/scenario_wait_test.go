@@ -47,3 +47,23 @@ func TestWaitBeginsWhileClosedConnectionIsChecked(t *testing.T) {
 		s.second.Thaw()
 	}, withMaxWait(maxWait), withListener("role: replica"))
 }
+
+// A command that holdfast answers itself ends the wait that it began.
+func TestLocalReplyEndsWait(t *testing.T) {
+	const maxWait = 3 * time.Second
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("AUTH secret", replyOK)
+		c.doExpect("SET k 1", replyOK)
+		s.disturb(masterFrozen)
+		s.first.Freeze()
+		c.send("RESET", "AUTH secret")
+		s.fenceMaster()
+		s.first.Thaw()
+		c.expect("+RESET", replyOK)
+		c.expectNoReply(time.Second)
+		start := s.net.Now()
+		c.doExpect("GET k", "-MASTERDOWN ")
+		s.expectTimeout(start, maxWait)
+	}, withMaxWait(maxWait), withListener("password: secret"))
+}
