@@ -67,10 +67,41 @@ func (s *session) replyNeedsAck(reply []byte, large bool) bool {
 	if s.listener.cfg.Acknowledge == config.AckMaster || s.out.replyMode != replyModeOn || !s.isReplicatedWrite(reply) {
 		return false
 	}
-	m, e, cmd := s.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
-	customErrors := m.allowsCustomErrors(e, cmd) || e.kind == command.Exec && !s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).Worded })
-	s.out.replyEffect = command.ClassifyWriteReply(cmd, reply, customErrors, large)
+	s.out.replyEffect = s.currentWriteClass().Result(reply, large)
 	return s.out.replyEffect != command.ResultEmpty
+}
+
+// currentWriteClass returns the class of the command that the next reply belongs to.
+func (s *session) currentWriteClass() command.WriteClass {
+	switch m, e, cmd := s.backend.master, s.pending.currentEntry(), s.pending.currentCommand(); {
+	case e.kind == command.Exec && s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).Worded }):
+		return command.WritePlain
+	case e.kind == command.Exec:
+		return command.WriteCustom
+	case len(cmd) > 0:
+		return m.commandTable.Load().ClassifyWrite(cmd)
+	case e.writeClass == command.WriteCustom && !m.allowsCustomErrors(e, cmd): // a large command from before a handover
+		return command.WritePlain
+	default:
+		return e.writeClass
+	}
+}
+
+// dropSentBytes is pendingQueue.dropSentBytes, but first records what replyNeedsAck must know about
+// the commands.
+func (s *session) dropSentBytes() {
+	p := s.pending
+	if s.listener.cfg.Acknowledge != config.AckMaster {
+		table := s.backend.master.commandTable.Load()
+		for i, off := p.head, p.headOff; i < len(p.entries) && off < p.sentOff; i++ {
+			e := &p.entries[i]
+			if e.size > 0 && e.flags&flagLarge == 0 {
+				e.writeClass = table.ClassifyWrite(p.log[off : off+int(e.size)])
+			}
+			off += int(e.size)
+		}
+	}
+	p.dropSentBytes()
 }
 
 // isReplicatedWrite reports whether the current command sends anything to the replicas. reply is

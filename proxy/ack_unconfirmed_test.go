@@ -39,6 +39,7 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 		{"PING", []string{"SET", "n", "1", "GET"}, ""},
 		{"PING", []string{"INCRBYFLOAT", "o", "1.5"}, ""},
 		{"PING", []string{"XADD", "p", "*", "f", "v"}, ""},
+		{"PING", []string{"XADD", "large", "*", "f", large}, ""},
 		{"PING", []string{"EVAL", "return redis.call('SET', 'q', 1)", "0"}, ""},
 		{"PING", []string{"MULTI", "INCR r", "SET s 1", "EXEC"}, ""},
 	}
@@ -66,6 +67,27 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	}
 	if n := env.counters().Unconfirmed; n != uint64(len(cases)) {
 		t.Errorf("Unconfirmed = %d, want %d", n, len(cases))
+	}
+	must(t, c.Nodes[1].Thaw())
+}
+
+// TestUnconfirmedRepliesBeyondReplayBytes checks that the reply to a command whose bytes were
+// dropped is treated like that of any other.
+func TestUnconfirmedRepliesBeyondReplayBytes(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, 200*time.Millisecond), func(cfg *config.Config) { cfg.Limits.ReplayBytes = 4 << 10 })
+	client, long := env.dial(), strings.Repeat("x", 5<<10)
+	must(t, c.Nodes[1].Freeze())
+	for _, tc := range []struct{ send, want string }{
+		{"RPUSH " + long + " a", "-UNCERTAIN executed"},
+		{"XADD stream * f " + long, "-UNCERTAIN executed"},
+		{"EXISTS " + long, integer(1)},
+		{"LPOP " + long, bulk("a")},
+		{"EVAL return(7) 0 " + long, integer(7)},
+	} {
+		if got := client.do(strings.Fields(tc.send)...); !strings.HasPrefix(got, tc.want) {
+			t.Errorf("%s: reply = %q, want %q", truncateForLog(tc.send), got, tc.want)
+		}
 	}
 	must(t, c.Nodes[1].Thaw())
 }

@@ -212,6 +212,7 @@ func (l *requestHandler) handleLarge(s *session, partial []byte) {
 		}
 		l.enqueue(s, k, partial)
 		s.pending.markStreamed(r.Worded)
+		s.pending.last().writeClass = s.backend.master.commandTable.Load().ClassifyWrite(partial)
 		s.in.recordIfBlocking(&r, s.stats.commands)
 		s.recordRouted(&r)
 		if r.Lasts {

@@ -38,6 +38,8 @@ type pendingEntry struct {
 	flags entryFlags
 
 	inspect bool // the reply must be inspected (see reply_inspect.go); recomputed after a handover
+
+	writeClass command.WriteClass // set if the bytes are not retained; a handover resets it
 }
 
 // argMustSucceed is the arg of an internal command that must not fail; see enqueueRequired. The

@@ -194,7 +194,7 @@ func (l *upstreamIO) accountWritten(u *upstream, n int) {
 			n -= written
 			l.markSent(s)
 			if s.pending.logSize() > l.proxy.replayBytes {
-				s.pending.dropSentBytes()
+				s.dropSentBytes()
 			}
 			if len(s.pending.unsent()) > 0 {
 				break

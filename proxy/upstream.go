@@ -179,7 +179,7 @@ func (l *upstreamIO) flush(s *session) {
 	if p.last().flags&flagLarge != 0 {
 		p.dropStreamedBytes()
 	} else if p.logSize() > l.proxy.replayBytes {
-		p.dropSentBytes()
+		s.dropSentBytes()
 	}
 	s.propagateEOF()
 }

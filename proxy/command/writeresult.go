@@ -12,7 +12,8 @@ type WriteResult uint8
 const (
 	// ResultAck only confirms that the write was executed.
 	ResultAck WriteResult = iota
-	// ResultEmpty means that there was no element to remove or claim.
+	// ResultEmpty means that there was no element to remove or claim, or that the command is not
+	// replicated.
 	ResultEmpty
 	// ResultTaken contains elements that the command removed or claimed, and confirms no other
 	// write.
@@ -28,21 +29,47 @@ var (
 	stringAckCommands = setOf(`xadd incrbyfloat hincrbyfloat zincrby zadd getex hgetex script function`)
 )
 
-// ClassifyWriteReply classifies the reply to a write. cmd is empty if it was not retained.
-// customReply means that cmd is or contains a script or module command, which can reply with
-// anything. truncated means that reply is only the start of a large reply.
-func ClassifyWriteReply(cmd, reply []byte, customReply, truncated bool) WriteResult {
+// WriteClass is what must be known about a command to classify its reply.
+type WriteClass uint8
+
+const (
+	// WriteCustom can reply with anything: a script, a module command or an unknown command.
+	WriteCustom WriteClass = iota
+	// WritePlain is any write that has no other class.
+	WritePlain
+	writeConsuming
+	writeStringAck
+	writeNone // not replicated
+)
+
+// ClassifyWrite returns the class of a command, of which the beginning is enough.
+func (t *Table) ClassifyWrite(cmd []byte) WriteClass {
 	var buf [maxNameLen]byte
-	name := appendLower(buf[:0], resp.Name(cmd))
+	switch name, r := appendLower(buf[:0], resp.Name(cmd)), t.Lookup(cmd); {
+	case consumingCommands[string(name)]:
+		return writeConsuming
+	case stringAckCommands[string(name)]:
+		return writeStringAck
+	case r.Worded:
+		return WriteCustom
+	case r.Local():
+		return writeNone
+	}
+	return WritePlain
+}
+
+// Result classifies the reply to a command of this class. truncated means that reply is only the
+// start of a large reply.
+func (c WriteClass) Result(reply []byte, truncated bool) WriteResult {
 	hasData := truncated || hasBulkString(reply)
 	switch {
-	case consumingCommands[string(name)] && hasData:
+	case c == writeConsuming && hasData:
 		return ResultTaken
-	case consumingCommands[string(name)]:
+	case c == writeConsuming, c == writeNone:
 		return ResultEmpty
-	case stringAckCommands[string(name)]:
+	case c == writeStringAck:
 		return ResultAck
-	case hasData, customReply && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
+	case hasData, c == WriteCustom && string(reply) != "+OK\r\n" && !resp.IsNull(reply):
 		return ResultMixed
 	}
 	return ResultAck
