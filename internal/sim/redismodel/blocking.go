@@ -57,7 +57,7 @@ func (c *Conn) retry() {
 func (c *Conn) complete(reply string, e *Entry) {
 	args := c.block.args
 	c.unblock()
-	c.report(args, reply, e)
+	c.report(args, reply, e, true)
 	c.reply(reply)
 }
 

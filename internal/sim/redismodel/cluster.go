@@ -26,6 +26,8 @@ type Execution struct {
 	Reply []byte   // RESP, even if CLIENT REPLY suppresses it; the callee may keep it
 	Entry *Entry   // the write that it made or is part of; nil if it changed nothing
 	Tx    int      // number of the EXEC that ran it, unique in the cluster; 0 outside a transaction
+
+	Blocked bool // it had blocked the connection
 }
 
 // Cluster is a set of nodes that can replicate from each other.

@@ -103,14 +103,14 @@ func (c *Conn) call(r request) string {
 	reply := r.run(c, r.args)
 	refused := n.changeCount == before && (reply == errNoScript || reply == errMasterDown || reply == errExecAbort)
 	if c.block == nil && !refused {
-		c.report(r.args, reply, choose(n.changeCount > before, n.Last(), nil))
+		c.report(r.args, reply, choose(n.changeCount > before, n.Last(), nil), false)
 	}
 	return reply
 }
 
-func (c *Conn) report(args []string, reply string, e *Entry) {
+func (c *Conn) report(args []string, reply string, e *Entry, blocked bool) {
 	if f := c.node.cluster.opts.OnExecute; f != nil {
-		f(&Execution{Node: c.node, Conn: c, Args: args, Reply: []byte(reply), Entry: e, Tx: c.node.tx})
+		f(&Execution{Node: c.node, Conn: c, Args: args, Reply: []byte(reply), Entry: e, Tx: c.node.tx, Blocked: blocked})
 	}
 }
 

@@ -243,6 +243,16 @@ var scenarios = []struct {
 		s.awaitField(0, "connected_slaves", "0")
 		s.run(writer, "EXEC", "SET k 4", "EVAL $set 1 k 5", "PUBLISH c x", "GET k")
 	}},
+	{"WAIT after a pop that blocked", 2, func(s *scene) {
+		c := s.dial(0)
+		s.run(c, "SET k 1", "WAIT 1 0")
+		s.freeze(1)
+		s.post(c, "BLPOP l 0", "WAIT 1 20")
+		s.settle(0)
+		s.run(s.dial(0), "RPUSH l a")
+		s.read(c, 2)
+		s.thaw(1)
+	}},
 	{"connections", 1, func(s *scene) {
 		c, large := s.dial(0), strings.Repeat("x", 1<<20)
 		s.run(c, "BLPOP l 0.02", "SET k "+large)
