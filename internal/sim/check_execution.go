@@ -106,7 +106,10 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	case n == f.Old:
 		return now-f.electedAt < eventDelay || f.exceedsFence()
 	case n == f.New:
-		return f.Stage >= sentinelmodel.Switched || f.Stage == sentinelmodel.Promoted && release == config.Promoted
+		// An overlapping failover may have promoted the same replica first.
+		return f.Stage >= sentinelmodel.Switched || release == config.Promoted && slices.ContainsFunc(w.failovers, func(other *failover) bool {
+			return other.New == f.New && other.Stage == sentinelmodel.Promoted
+		})
 	}
 	return false
 }
