@@ -206,7 +206,7 @@ func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error
 		l.rateLimited(logKeyAckFailed, l.log.Error()).Str("master", backend.master.name).Str("node", v.Master).Str("reason", err.Error()).
 			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + ackChannel)
 	}
-	valid := err == nil && !backend.freshView(time.Now()).MayHaveReplaced(v, time.Now())
+	valid := err == nil && !backend.freshView().MayHaveReplaced(v, time.Now())
 	if !valid {
 		acks.retryAt = l.now.Add(ackWaitTimeout)
 	}

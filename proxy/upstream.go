@@ -122,10 +122,10 @@ func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
 const maxViewAge = 5 * time.Millisecond
 
 // freshView returns the current View, after making sure that the tracker has processed what the
-// Sentinels have sent, even if this process was starved of CPU. Writers may pass the round's
-// timestamp as now. It can only be too early, and replies are checked against the real clock.
-func (backend *backend) freshView(now time.Time) *sentinel.View {
-	if now.Sub(backend.caughtUpAt) > maxViewAge {
+// Sentinels have sent, even if this process was starved of CPU. It reads the clock, because the loop
+// may have been descheduled since its round began.
+func (backend *backend) freshView() *sentinel.View {
+	if time.Since(backend.caughtUpAt) > maxViewAge {
 		backend.master.tracker.CatchUp()
 		backend.caughtUpAt = time.Now()
 	}
@@ -136,7 +136,7 @@ func (backend *backend) freshView(now time.Time) *sentinel.View {
 // master only through submit, so this is where the View is checked: nothing is written under a
 // superseded View. ok is false if nothing more can be written.
 func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
-	if u.backend.freshView(l.now) != u.view {
+	if u.backend.freshView() != u.view {
 		u.setState(upstreamSuspended) // onView will follow
 		return 0, false
 	}
@@ -244,7 +244,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		if !full && !u.nodeClosed {
 			u.readPending, u.throttled = false, false
 		}
-		v := u.backend.freshView(time.Now())
+		v := u.backend.freshView()
 		u.staleMaster = v != u.view && v.MayHaveReplaced(u.view, time.Now())
 		switch {
 		case u.shared != nil:
