@@ -221,7 +221,7 @@ func (w *world) checkWaitReply(cmd *command, reported int) {
 		return
 	}
 	switch have := w.copies(last.answeredBy); {
-	case have < reported && !last.answeredBy.Blocked: // Redis 7.0 does not wait for a pop that blocked
+	case have < reported && !last.answeredBy.Blocked: // in Redis, WAIT does not cover a pop that blocked
 		w.violate("wait", "%v returns %d, but only %d replicas have %v", cmd, reported, have, last)
 	case reported > 0 && h.lastChange() < cmd.issuedAt && h.current.view().Master != last.answeredBy.node.Addr():
 		w.violate("wait", "%v returns %d for %v, which an earlier master ran", cmd, reported, last)

@@ -121,9 +121,7 @@ func (n *Node) serveBlockedPops() {
 			}
 			if args := c.block.args; c.DB == key.db && slices.Contains(args[1:len(args)-1], key.name) {
 				reply := bulks(key.name, c.pop(key.name))
-				if n.propagate(); n.version.major >= 8 {
-					c.writeOffset = n.offset
-				}
+				n.propagate() // as in Redis, this does not move the offset that WAIT waits for
 				c.complete(reply, n.Last())
 			}
 		}
