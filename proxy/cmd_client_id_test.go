@@ -3,6 +3,7 @@ package proxy
 import (
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"holdfast/config"
@@ -259,5 +260,29 @@ func TestConnectionWithWrongNameIsNotReused(t *testing.T) {
 	env.syncLoops()
 	if n := env.proxy.Stats().Upstreams; n != 0 {
 		t.Errorf("%d upstreams are open, want 0", n)
+	}
+}
+
+// TestNameIsRestoredAfterBusyNode covers a node that runs a script while holdfast restores a
+// client's name on a new connection.
+func TestNameIsRestoredAfterBusyNode(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
+	const busy = "BUSY Redis is busy running a script."
+	a.Handle("CLIENT", redistest.OK)
+	c := env.dial()
+	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
+	b.Handle("CLIENT", redistest.Error(busy))
+	b.Handle("GET", redistest.Error(busy))
+	env.switchMaster(b.Addr())
+	c.doExpect("-"+busy+"\r\n", "GET", "k")
+
+	var named atomic.Bool
+	b.Handle("CLIENT", func(conn *redistest.Conn, args []string) {
+		named.Store(args[len(args)-1] == "mine")
+		redistest.OK(conn, args)
+	})
+	c.doExpect(ok, "SET", "k", "v")
+	if !named.Load() {
+		t.Error("the client's connection has no name")
 	}
 }

@@ -252,9 +252,9 @@ func (h *handshake) replay(steps []command.Step) error {
 			switch {
 			case st.Soft && classifyRefusal(reply) != refusalNone:
 				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errRequeueLater)
-			case reply[0] != '-' || st.Soft:
-			case bytes.HasPrefix(reply, []byte("-BUSY ")):
+			case bytes.HasPrefix(reply, []byte("-BUSY ")): // also for a soft step, whose state would be lost
 				return &busyError{firstLine(reply)}
+			case reply[0] != '-' || st.Soft:
 			case isTransientError(reply):
 				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errTransient)
 			case bytes.HasPrefix(reply, []byte("-NOAUTH")):
