@@ -29,6 +29,8 @@ const (
 	// a float64.
 	serverTagShift = 36
 	serverTagLimit = 1 << 17
+	// noServer differs from the tag of every server.
+	noServer = serverTagLimit
 	// maxCursors is the maximum number of open cursors recorded per master.
 	maxCursors = 1 << 14
 )
@@ -47,7 +49,7 @@ func checksum(text string) uint64 {
 
 // Cursors records the open scans of a master. The JSON keys are part of the handover format.
 type Cursors struct {
-	First uint32                `json:"First"`          // tag of the first server used; unknown cursors are attributed to it
+	First uint32                `json:"First"`          // tag of the only server used so far, or noServer; unknown cursors are attributed to it
 	Open  map[uint64]OpenCursor `json:"Open,omitempty"` // by a hash of the cursor, the command and its key
 }
 
@@ -94,11 +96,16 @@ func parseScan(cmd []byte) (sc scanRequest) {
 	return sc
 }
 
-// setFirstServer sets First, unless it is already set.
-func (c *cursorTable) setFirstServer(v *sentinel.View) {
+// recordServer updates First for a server that is now in use. Once there have been two, an unknown
+// cursor may come from either, even if the first server returns.
+func (c *cursorTable) recordServer(v *sentinel.View) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.First = cmp.Or(c.First, serverTag(v))
+	tag := serverTag(v)
+	if c.First != 0 && c.First != tag {
+		tag = noServer
+	}
+	c.First = tag
 }
 
 // isValid reports whether the request's cursor belongs to the server. The caller must hold c.mu.

@@ -246,3 +246,17 @@ func TestCursorsAreUnchangedWithoutFailover(t *testing.T) {
 		more = sc.recordPage(want)
 	}
 }
+
+// TestUnknownCursorAfterReturnToFirstMaster covers a cursor from another process, such as the old
+// one during a reload, when the first master has become master again.
+func TestUnknownCursorAfterReturnToFirstMaster(t *testing.T) {
+	env, one, two := newScanEnv(t, 0)
+	env.switchMaster(two.Addr)
+	env.dial().doExpect(bulk("1"), "GET", "key1")
+	other := newTestEnvWithSentinels(t, env.cfg.Sentinel.Addresses)
+	other.inheritedSockets = map[string]*os.File{} // The first environment checks both for leaks.
+	other.waitUntilServing(two.Addr)
+	sc := newScanIterator(t, "key", 100).scanHalf(other.dial())
+	env.switchMaster(one.Addr)
+	sc.scanToEnd(env.dial())
+}

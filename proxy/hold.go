@@ -314,7 +314,7 @@ func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
 	if backend.lastMaster != "" {
 		backend.masterChangedAt = now
 	}
-	backend.master.cursors.setFirstServer(v)
+	backend.master.cursors.recordServer(v)
 	backend.lastMaster = v.Master
 }
 
