@@ -50,6 +50,8 @@ func classifyRefusal(frame []byte) nodeRefusal {
 		return refusalNoReplicas
 	case bytes.HasPrefix(text, []byte("LOADING ")) && bytes.HasSuffix(text, []byte(" is loading the dataset in memory")):
 		return refusalNotMaster
+	case bytes.HasPrefix(text, []byte("ERR WAIT cannot be used with replica instances.")), bytes.HasPrefix(text, []byte("ERR WAITAOF cannot be used with replica instances.")):
+		return refusalReadOnly // the rest of the text depends on the version
 	case redirected && bytes.IndexByte(addr, ':') > 0 && bytes.IndexByte(addr, ' ') < 0:
 		return refusalReadOnly // also sent for reads, if the client has enabled redirects and not sent READONLY
 	}

@@ -407,3 +407,19 @@ func TestNoReplicasRetryAfterAbortedFailover(t *testing.T) {
 	c.expect(integer(1))
 	c.expect(bulk("v"))
 }
+
+// TestWaitOnDemotedMasterReturnsZero covers a WAIT that is the first command to find the master
+// demoted.
+func TestWaitOnDemotedMasterReturnsZero(t *testing.T) {
+	for cmd, want := range map[string]string{"WAIT 1 100": integer(0), "WAITAOF 0 1 100": array(integer(0), integer(0))} {
+		name := strings.Fields(cmd)[0]
+		t.Run(name, func(t *testing.T) {
+			env, a, _ := newTwoNodeEnv(t)
+			c := env.dial()
+			c.doExpect(ok, "SET", "k", "1")
+			a.Handle(name, redistest.Error("ERR "+name+" cannot be used with replica instances. Please also note that writes to replicas are just local and are not propagated."))
+			c.send(encodeCommand(cmd))
+			c.expect(want)
+		})
+	}
+}
