@@ -187,7 +187,7 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 	case "BUSY":
 		return because(writesPaused)
 	case "NOSCRIPT":
-		return false
+		return cmd.restartUnnoticed && because(nodeKilled)
 	case "WRONGPASS", "NOAUTH":
 		return c.passwordChanged() || c.unauthenticated
 	case "EXECABORT":

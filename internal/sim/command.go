@@ -77,6 +77,8 @@ type command struct {
 	answeredAt          time.Duration
 	answeredBy          *execution // whose reply the client got
 	value               *command   // for a read: the write whose value it returned
+
+	restartUnnoticed bool // last sent to a master that had restarted since its last probe
 }
 
 // transaction is a MULTI with its commands.
@@ -217,6 +219,7 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()
+			cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != "" && v.RunID != n.RunID()
 		}
 		if p.serving && p.reconnectedAt < p.changedAt {
 			p.reconnectedAt = w.net.Now()
