@@ -47,8 +47,9 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	case "state":
 		return c.stateRefused || because(outage) && anyPending((*command).setsState)
 	case "server":
-		// If the replica's master stays the same, Sentinel's CLIENT KILL looks like any other.
-		return because(connsKilled) || c.replicaOnly() && w.cluster.RepeatedReplicaOfAt > max(since, 0)
+		// If the node's role and master stay the same, Sentinel's CLIENT KILL looks like any other.
+		return because(connsKilled) || c.replicaOnly() && w.cluster.RepeatedReplicaOfAt > max(since, 0) ||
+			!c.replicaOnly() && c.holdfast.current.cfg.Failover.Release == config.Confirmed && w.cluster.RepeatedPromotionAt > max(since, 0)
 	case "drain", "drain_deadline":
 		return w.shuttingDown
 	}

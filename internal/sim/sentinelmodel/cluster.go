@@ -69,6 +69,8 @@ type Cluster struct {
 	// RepeatedReplicaOfAt is when a Sentinel last reconfigured a replica that already had the right
 	// master, or 0.
 	RepeatedReplicaOfAt time.Duration
+	// RepeatedPromotionAt is when a Sentinel last promoted a node that was already a master, or 0.
+	RepeatedPromotionAt time.Duration
 }
 
 // server is a node with the facts that are the same for all Sentinels.

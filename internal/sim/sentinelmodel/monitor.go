@@ -160,6 +160,9 @@ func (s *Sentinel) sendReplicaOf(in *instance, master string, done func()) {
 		if !n.IsMaster() && n.MasterAddr() == master {
 			s.cluster.RepeatedReplicaOfAt = s.net.Now()
 		}
+		if n.IsMaster() && master == "" {
+			s.cluster.RepeatedPromotionAt = s.net.Now()
+		}
 		n.ReplicaOf(master)
 		n.KillClients()
 		if done != nil {
