@@ -81,7 +81,7 @@ func (w *world) checkSend(p *process, cmd *command, to *node) {
 		w.violate("abandoned-write", "%v is sent, although its client left while it was held", cmd)
 	case !v.Serving() || v.Master != to.Addr():
 		w.violate("routing", "%v is sent to %s while the View is %v %s", cmd, to.Host.Name, v.State, v.Master)
-	case w.minority.master == to && now-w.minority.since > minorityLimit:
+	case w.minority.master == to && now-w.minority.since > minorityLimit && !w.disturbed(passwordChanged, now-minorityLimit): // counting replicas needs a login
 		w.violate("minority", "%v is sent to %s after %v on the minority side", cmd, to.Host.Name, now-w.minority.since)
 	case !w.disturbed(eventsLost|partitioned, now) && !w.mayServe(to, p.cfg.Failover.Release):
 		w.violate("routing", "%v is sent to %s, which is not the master or is being replaced", cmd, to.Host.Name)
@@ -106,7 +106,10 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	case n == f.Old:
 		return now-f.electedAt < eventDelay || f.exceedsFence()
 	case n == f.New:
-		return f.Stage >= sentinelmodel.Switched || f.Stage == sentinelmodel.Promoted && release == config.Promoted
+		// An overlapping failover may have promoted the same replica first.
+		return f.Stage >= sentinelmodel.Switched || release == config.Promoted && slices.ContainsFunc(w.failovers, func(other *failover) bool {
+			return other.New == f.New && other.Stage == sentinelmodel.Promoted
+		})
 	}
 	return false
 }
