@@ -68,6 +68,9 @@ func (w *world) checkEOF(c *client) {
 	if !c.halfClosed || w.disturbed(outage, c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {
 		return
 	}
+	if c.replicaOnly() && c.closeReason == "client" && w.disturbed(outage, c.busySince-recoveryTime) {
+		return // it left while held, because holdfast had not yet probed the replica again
+	}
 	for _, cmd := range c.pending[:c.complete] {
 		if cmd.blocks() { // Redis drops a blocked client at EOF
 			return
