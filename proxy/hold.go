@@ -258,6 +258,7 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 		s.wait.since = since
 	}
 	s.in.abort.reply = reply
+	s.wait.attempts = 0 // they were made for the rejected commands
 	if p := s.pending; p != nil {
 		for i := p.head; i < len(p.entries); i++ {
 			switch e := &p.entries[i]; e.kind {

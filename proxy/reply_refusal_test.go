@@ -423,3 +423,37 @@ func TestWaitOnDemotedMasterReturnsZero(t *testing.T) {
 		})
 	}
 }
+
+// TestReadOnlyTransactionOutlastsRefusals checks that refusals of an earlier write do not count as
+// connections that the transaction has broken.
+func TestReadOnlyTransactionOutlastsRefusals(t *testing.T) {
+	env, a, _ := newTransactionalEnv(t, func(cfg *config.Config) {
+		cfg.Listeners[0].Mode, cfg.Hold.MaxWait = config.Dedicated, config.Duration(testTimeout)
+	})
+	refusals := slices.Repeat([]redistest.Handler{redistest.Error("LOADING Redis is loading the dataset in memory")}, maxResendAttempts+1)
+	a.Handle("SET", redistest.Sequence(append(refusals, redistest.OK)...))
+	c := env.dial()
+	c.send(encodePipeline("SET other v", "MULTI", "GET k", "EXEC"))
+	c.expect(ok, ok, queued, array(ok))
+}
+
+// TestAttemptsOfExpiredCommandAreForgotten checks that they do not prevent the next command from
+// being resent.
+func TestAttemptsOfExpiredCommandAreForgotten(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Second) })
+	a.Handle("SET", redistest.Error("LOADING Redis is loading the dataset in memory"))
+	c := env.dial()
+	c.sendCommand("SET", "k", "v")
+	for range maxResendAttempts + 1 {
+		env.awaitCommand(a, "SET")
+	}
+	env.fenceMaster()
+	c.expectPrefix("-MASTERDOWN ")
+
+	b.Handle("GET", redistest.Hang)
+	env.switchMaster(b.Addr())
+	c.sendCommand("GET", "k")
+	env.awaitCommand(b, "GET")
+	env.switchMaster(a.Addr())
+	c.expect("$-1\r\n")
+}

@@ -97,6 +97,12 @@ func (l *replyHandler) dropPending(s *session) {
 // no longer resent.
 const maxResendAttempts = 3
 
+// resendsExhausted reports whether the session's commands may be what breaks its connections. That
+// is not so if the node has refused one of them.
+func (s *session) resendsExhausted() bool {
+	return s.wait.attempts > maxResendAttempts && !s.pending.hasRetries()
+}
+
 // recoverSession decides the fate of each pending command of a session that is leaving its
 // upstream: it is either resent or answered, in order, with a synthetic error. A result other than
 // closeNone means that the client must be closed.
@@ -124,7 +130,7 @@ func (l *replyHandler) recoverSession(s *session) closeReason {
 func (l *replyHandler) rebuildPending(s *session) {
 	old := s.pending
 	states := old.txStates(s.state.InMulti())
-	if s.wait.attempts <= maxResendAttempts {
+	if !s.resendsExhausted() {
 		s.markReadOnlyTxRetryable(states)
 	}
 	watchLost := s.state.WatchLost()
@@ -298,7 +304,7 @@ func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendi
 		resend(cmd)
 	case len(cmd) == 0:
 		replyWith(replyUncertain)
-	case s.wait.attempts > maxResendAttempts:
+	case s.resendsExhausted():
 		// This command may be what breaks the connections. Later commands are still resent.
 		s.wait.attempts = 0
 		if replyWith(replyUncertain); e.kind.AffectsLaterCommands() || e.kind == command.Multi || e.kind == command.Discard {
