@@ -4,6 +4,7 @@ package sim
 
 import (
 	"slices"
+	"time"
 
 	"holdfast/config"
 )
@@ -31,7 +32,9 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	}
 	switch reason {
 	case "done":
-		return c.left || c.tunnel() && because(outage)
+		// After a login has expired, a large command is a protocol error, as it is on Redis.
+		loginFails := c.stateRefused || anyPending(func(cmd *command) bool { return slices.Contains(cmd.args, "AUTH") })
+		return c.left || because(outage) && (c.tunnel() || loginFails && anyPending(isLarge))
 	case "client":
 		return c.left
 	case "tunnel":
@@ -47,13 +50,25 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	case "state":
 		return c.stateRefused || because(outage) && anyPending((*command).setsState)
 	case "server":
-		// If the node's role and master stay the same, Sentinel's CLIENT KILL looks like any other.
-		return because(connsKilled) || c.replicaOnly() && w.cluster.RepeatedReplicaOfAt > max(since, 0) ||
-			!c.replicaOnly() && c.holdfast.current.cfg.Failover.Release == config.Confirmed && w.cluster.RepeatedPromotionAt > max(since, 0)
+		return because(connsKilled) || w.looksLikeKill(c, since)
 	case "drain", "drain_deadline":
 		return w.shuttingDown
 	}
 	return false
+}
+
+// looksLikeKill reports whether a node has closed c's upstream in a way that holdfast cannot tell
+// from an administrator's CLIENT KILL.
+func (w *world) looksLikeKill(c *client, since time.Duration) bool {
+	switch {
+	case w.disturbed(nodeKilled, since) && w.disturbed(passwordChanged, since):
+		return true // a probe that cannot log in does not see the run ID
+	case c.replicaOnly():
+		return w.cluster.RepeatedReplicaOfAt > max(since, 0)
+	case w.disturbed(partitioned, since): // the close may arrive long after the promotion
+		return w.cluster.RepeatedPromotionAt > c.connectedAt
+	}
+	return w.cluster.RepeatedPromotionAt > max(since, 0) && c.holdfast.current.cfg.Failover.Release == config.Confirmed
 }
 
 // checkEOF checks a connection that has ended.

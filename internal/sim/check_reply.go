@@ -106,7 +106,9 @@ func (w *world) checkOtherReply(cmd *command, frame string) bool {
 		return reply.Kind == ':'
 	case "HELLO":
 		role := slices.IndexFunc(reply.Elems, func(e respclient.Reply) bool { return e.Text == "role" })
-		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3) && (c.tunnel() || (reply.Elems[role+1].Text == "master") != c.replicaOnly())
+		// Without a valid login of its own, holdfast learns from this reply that a replica was promoted.
+		unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && w.disturbed(passwordChanged, cmd.issuedAt) && w.disturbed(failingOver|unsettled, cmd.issuedAt)
+		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3) && (c.tunnel() || unchecked || (reply.Elems[role+1].Text == "master") != c.replicaOnly())
 	default: // SUBSCRIBE or UNSUBSCRIBE
 		c.channels[cmd.args[1]] = cmd.args[0] == "SUBSCRIBE"
 		return len(reply.Elems) == 3 && reply.Elems[0].Text == strings.ToLower(cmd.args[0]) && reply.Elems[1].Text == cmd.args[1] && (reply.Kind == '>') == (cmd.state.proto == 3)
@@ -196,6 +198,7 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 	case "ERR":
 		return strings.Contains(frame, "max number of clients") && c.tunnel() && because(nodeFull) ||
 			strings.Contains(frame, "WAIT cannot be used with replica") && c.tunnel() && because(outage) ||
+			strings.Contains(frame, "unauthenticated bulk length") && cmd.large && c.stateRefused ||
 			strings.Contains(frame, "limits.replay_bytes") && cmd.large && cfg.Limits.ReplayBytes < 1<<20
 	}
 	return false
@@ -226,6 +229,8 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return false
 	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
 		return true
+	case c.replicaOnly() && (cmd.script != "" || cmd.args[0] == "PUBLISH") && because(failingOver|unsettled):
+		return true // it ran behind a command that a synchronizing replica refused
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
 	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
