@@ -99,6 +99,8 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 		if s.state.InMulti() {
 			u.setState(upstreamDraining) // the node has aborted the transaction
 			l.hold.backOff(s)
+		} else {
+			s.wait.notBefore = l.now.Add(noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
 		}
 		s.pending.markForRetry()
 		return true

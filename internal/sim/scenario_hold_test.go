@@ -286,3 +286,21 @@ func TestBlockedClientsReconnectBeforeWriters(t *testing.T) {
 		}
 	}
 }
+
+// A refused command is resent at intervals even if each attempt needs a new upstream, as it does
+// for a half-closed client with input behind a blocking command.
+func TestNoReplicasRetryIsDelayedOnNewUpstream(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		s.second.SetConfig("min-replicas-to-write", "2")
+		c := s.dial()
+		c.doExpect("SET k 1", replyOK)
+		s.fenceMaster()
+		s.finishFailover()
+		sent := s.watchCommands(s.second, "BLPOP")
+		c.send("BLPOP q 1", "HELLO 3", "HELLO 2")
+		s.await("the first attempt", func() bool { return len(sent()) > 0 })
+		c.socket.CloseWrite()
+		c.expectNoReply(200 * ms)
+		s.require(len(sent()) >= 2 && len(sent()) <= 5, "BLPOP was sent %d times in 200ms, want every 50ms", len(sent()))
+	}, withMaxWait(2*time.Second))
+}
