@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"slices"
 	"strconv"
 	"time"
 )
@@ -85,14 +86,21 @@ func (w *world) checkNotStuck(c *client) {
 // checkBlockedTime checks that a blocking command that was sent again waits for the rest of its
 // timeout.
 func (w *world) checkBlockedTime(cmd *command, run *execution) {
-	seconds, _ := strconv.ParseFloat(run.Args[len(run.Args)-1], 64)
-	timeout := time.Duration(seconds * float64(time.Second))
+	timeout := run.timeout()
+	// The reply does not tell a timeout on the old master from one on the new master.
+	shortened := slices.ContainsFunc(cmd.runs, func(r *execution) bool { return r.Entry == nil && run.Entry == nil && r.timeout() < cmd.timeout })
 	switch {
 	case run.Entry == nil && run.at-cmd.issuedAt < cmd.timeout-5*ms:
 		w.violate("blocking", "%v timed out after %v", cmd, run.at-cmd.issuedAt)
 	case timeout <= 0 || timeout > cmd.timeout:
 		w.violate("blocking", "%v was sent with the timeout %v", cmd, timeout)
-	case timeout == cmd.timeout && cmd.sentAt-cmd.firstSentAt > 50*ms && cmd.end == cmd.client.written && !w.slowNetwork() && w.minReplicas == 0 && !w.disturbed(connLost|stalled|reloading, cmd.issuedAt):
+	case timeout == cmd.timeout && !shortened && cmd.sentAt-cmd.firstSentAt > 50*ms && cmd.end == cmd.client.written && !w.slowNetwork() && w.minReplicas == 0 && !w.disturbed(connLost|stalled|reloading, cmd.issuedAt):
 		w.violate("blocking", "%v was sent again with its whole timeout", cmd)
 	}
+}
+
+// timeout returns the timeout with which a blocking command ran.
+func (run *execution) timeout() time.Duration {
+	seconds, _ := strconv.ParseFloat(run.Args[len(run.Args)-1], 64)
+	return time.Duration(seconds * float64(time.Second))
 }
