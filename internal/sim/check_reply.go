@@ -231,6 +231,8 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return true
 	case c.replicaOnly() && (cmd.script != "" || cmd.args[0] == "PUBLISH") && because(failingOver|unsettled):
 		return true // it ran behind a command that a synchronizing replica refused
+	case c.replicaOnly() && cmd.tx != nil && because(failingOver) && slices.ContainsFunc(cmd.tx.members, (*command).writes):
+		return true // holdfast left a replica that was being promoted, which may have run the transaction
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
 	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
