@@ -43,6 +43,9 @@ func (p *Proxy) ServerInfos() map[string]ServerInfo {
 		m.serverInfo.mu.Lock()
 		if m.serverInfo.done {
 			all[m.name] = ServerInfo{m.serverInfo.view.RunID, m.serverInfo.commands, m.maxBulk.Load()}
+		} else if len(m.serverInfo.commands) > 0 {
+			// Without a run ID, the new process uses the table only until its first handshake.
+			all[m.name] = ServerInfo{"", m.serverInfo.commands, m.maxBulk.Load()}
 		}
 		m.serverInfo.mu.Unlock()
 	}

@@ -124,3 +124,27 @@ func TestServerInfoIsLoadedAfterBusyNode(t *testing.T) {
 		t.Error("the script was not loaded")
 	}
 }
+
+// A client may be migrated with its upstream, so the new process needs a command table before its
+// first handshake, even if the old one was about to load the table again.
+func TestOutdatedCommandTableIsInherited(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr)
+	env.dial().doExpect(ok, "SET", "k", "v")
+	old := &master{name: "m"}
+	for _, info := range env.proxy.ServerInfos() {
+		(&Proxy{masters: []*master{old}}).InheritServerInfos(map[string]ServerInfo{"m": info})
+	}
+	restarted := &sentinel.View{Seq: 1, RunID: "restarted"}
+	if !old.serverInfo.canLoad(restarted, "") {
+		t.Fatal("the old process does not load the server info of a restarted node")
+	}
+
+	next := &master{name: "m"}
+	(&Proxy{masters: []*master{next}}).InheritServerInfos((&Proxy{masters: []*master{old}}).ServerInfos())
+	if !next.isRepeatable([]byte(encodeCommand("GET k"))) {
+		t.Error("the command table is not inherited, so an unanswered read would get -UNCERTAIN")
+	}
+	if !next.serverInfo.canLoad(restarted, "") {
+		t.Error("the new process does not load the server info of the restarted node")
+	}
+}
