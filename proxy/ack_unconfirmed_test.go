@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/redistest"
 )
 
