@@ -35,7 +35,7 @@ func (l *localHandler) handleWait(s *session, frame []byte) (handled bool) {
 	switch {
 	case lastWrite == nil: // the session has written nothing
 	case lastWrite == s.upstream && !s.lastSend.multipleUpstreams || s.state.InMulti() || !isValidWait(frame):
-	case !sameProcess(lastWrite.view, s.upstream.view):
+	case !sameProcess(lastWrite.view, s.upstream.view) || s.backend.masterChangedAfter(lastWrite.view):
 		// The master that took the write is gone. Forward the WAIT anyway, so that the new master
 		// checks the client's permission.
 		l.requests.enqueue(s, command.Wait, frame)

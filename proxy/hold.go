@@ -321,10 +321,16 @@ func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
 		return
 	}
 	if backend.lastMaster != "" {
-		backend.masterChangedAt = now
+		backend.masterChangedAt, backend.masterChangedSeq = now, v.Seq
 	}
 	backend.master.cursors.recordServer(v)
 	backend.lastMaster = v.Master
+}
+
+// masterChangedAfter reports whether another node has served since v, even if v's master is back. It
+// returns false for a View from before a handover, which has no number.
+func (backend *backend) masterChangedAfter(v *sentinel.View) bool {
+	return v.Seq != 0 && v.Seq < backend.masterChangedSeq
 }
 
 // masterChangedWithin reports whether the serving master changed less than window ago.

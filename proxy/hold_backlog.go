@@ -119,8 +119,8 @@ func (l *holdManager) fillBacklog(s *session) {
 			l.scheduleRead(s) // stops the wait timer if no command follows
 		}
 	}
-	if errno == syscall.EAGAIN && s.in.backlog.size == 0 {
-		s.in.mayHaveMore = false // otherwise a wait could start later without a command
+	if errno == syscall.EAGAIN {
+		s.in.onSocketEmpty()
 	}
 }
 

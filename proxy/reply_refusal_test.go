@@ -424,6 +424,19 @@ func TestWaitOnDemotedMasterReturnsZero(t *testing.T) {
 	}
 }
 
+// TestWaitAfterReturnOfFormerMasterReturnsZero covers a master that may have lost the write while it
+// was a replica.
+func TestWaitAfterReturnOfFormerMasterReturnsZero(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t)
+	a.Handle("WAIT", redistest.Raw(integer(1)))
+	c := env.dial()
+	c.doExpect(ok, "SET", "k", "1")
+	env.switchMaster(b.Addr())
+	c.doExpect(pong, "PING")
+	env.switchMaster(a.Addr())
+	c.doExpect(integer(0), "WAIT", "1", "100")
+}
+
 // TestReadOnlyTransactionOutlastsRefusals checks that refusals of an earlier write do not count as
 // connections that the transaction has broken.
 func TestReadOnlyTransactionOutlastsRefusals(t *testing.T) {

@@ -105,6 +105,14 @@ func (s *session) isHeld() bool {
 	return s.phase == phaseRetryWait || (s.phase == phaseWaiting || s.phase == phaseDialing || awaitsResume) && !s.backend.master.tracker.View().Serving()
 }
 
+// onSocketEmpty records that a read for the backlog found nothing. Otherwise a wait could start later
+// without a command.
+func (in *clientInput) onSocketEmpty() {
+	if in.backlog.size == 0 {
+		in.mayHaveMore = false
+	}
+}
+
 // resume continues a session whose read was deferred.
 func (l *requestHandler) resume(s *session) {
 	if s.phase == phaseClosed {

@@ -15,6 +15,8 @@ const (
 	silentReplicaCounts     knownFault = "silent-replica-counts-as-connected"
 	distantReplicaIsIgnored knownFault = "distant-replica-does-not-confirm"
 	preferredReplicaLacks   knownFault = "preferred-replica-lacks-confirmed-write"
+	fullMasterRestartsWait  knownFault = "full-master-restarts-wait"
+	newProcessInMinority    knownFault = "new-process-serves-on-minority-side"
 	poolReadsOldData        knownFault = "other-connection-reads-old-data"
 )
 

@@ -10,7 +10,11 @@ import (
 
 func (w *world) injectReload() bool { return w.reload(w.someHoldfast(), simnet.Pick(w.rand, 1, 2)) }
 
+// injectStall starves holdfast for less than the 250 ms that it waits for its tracker.
 func (w *world) injectStall() bool {
+	if w.disturbed(stalled, w.net.Now()) {
+		return false
+	}
 	p, d := w.someHoldfast().current, w.rand.Between(0, 200*ms)
 	if w.rand.OneIn(3) {
 		w.net.Logf("fault", "the goroutines of %s do not read for %v", p.name, d)
