@@ -229,6 +229,8 @@ func (w *world) checkWaitReply(cmd *command, reported int) {
 		return
 	}
 	switch have := w.copies(last.answeredBy); {
+	case have < reported && cmd.client.resumedAt > cmd.issuedAt && w.isLost(last.answeredBy) && h.lastChange() > cmd.issuedAt:
+		// The client read the reply late, and the replicas may have followed the new master since.
 	case have < reported && !last.answeredBy.Blocked: // in Redis, WAIT does not cover a pop that blocked
 		w.violate("wait", "%v returns %d, but only %d replicas have %v", cmd, reported, have, last)
 	case reported > 0 && h.lastChange() < cmd.issuedAt && h.current.view().Master != last.answeredBy.node.Addr():
