@@ -18,6 +18,7 @@ const (
 	fullMasterRestartsWait  knownFault = "full-master-restarts-wait"
 	newProcessInMinority    knownFault = "new-process-serves-on-minority-side"
 	poolReadsOldData        knownFault = "other-connection-reads-old-data"
+	waitingCountTooLow      knownFault = "waiting-clients-undercounted"
 )
 
 // expect reports a violation that a known fault causes, once for each seed.

@@ -51,6 +51,7 @@ type process struct {
 	changedAt time.Duration // when the View last changed
 
 	reconnectedAt time.Duration // when it last sent the first command under a serving View
+	undercounts   bool          // see waitingCountTooLow
 }
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
@@ -110,7 +111,7 @@ func (p *process) create() {
 		}
 	})
 	p.proxy.Observe(
-		func(err error) { w.net.Do(func() { w.violate("loop-invariant", "%s: %v", p.name, err) }) },
+		func(err error) { w.net.Do(func() { w.reportInvariant(p, err) }) },
 		func(addr netip.AddrPort, reason string) {
 			w.net.Do(func() { w.checkClose(w.clients[addr.String()], reason) })
 		})
