@@ -219,7 +219,8 @@ func (tx *transaction) openedAt() time.Duration {
 
 func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	resendable := cmd.sends <= maxResends && !c.exceedsReplayBytes()
+	// A connection that broke while the client was idle counts as an attempt.
+	resendable := (cmd.sends < maxResends || cmd.sends == maxResends && !cmd.followsLostConn) && !c.exceedsReplayBytes()
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false

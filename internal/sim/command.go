@@ -78,6 +78,7 @@ type command struct {
 	answeredBy          *execution // whose reply the client got
 	value               *command   // for a read: the write whose value it returned
 
+	followsLostConn  bool // its client's connection may have broken between the last reply and the first send
 	restartUnnoticed bool // last sent to a master that had restarted since its last probe
 }
 
@@ -216,6 +217,7 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		w.checkSend(p, cmd, n)
 		if cmd.sends++; cmd.sends == 1 {
 			cmd.firstSentAt = w.net.Now()
+			cmd.followsLostConn = w.disturbed(nodeKilled|connsKilled, max(cmd.client.lastReplyAt, cmd.client.connectedAt))
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()
