@@ -108,6 +108,11 @@ func (w *world) checkOtherReply(cmd *command, frame string) bool {
 		role := slices.IndexFunc(reply.Elems, func(e respclient.Reply) bool { return e.Text == "role" })
 		// Without a valid login of its own, holdfast learns from this reply that a replica was promoted.
 		unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && w.disturbed(passwordChanged, cmd.issuedAt) && w.disturbed(failingOver|unsettled, cmd.issuedAt)
+		if role >= 0 && !unchecked && c.replicaOnly() && !c.tunnel() && reply.Elems[role+1].Text == "master" &&
+			w.disturbed(replicaFrozen|masterFrozen, cmd.issuedAt) && w.disturbed(failingOver, cmd.issuedAt) {
+			w.expect(promotedReplicaServes, "reply", "%v reports the role master", cmd)
+			unchecked = true
+		}
 		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3) && (c.tunnel() || unchecked || (reply.Elems[role+1].Text == "master") != c.replicaOnly())
 	default: // SUBSCRIBE or UNSUBSCRIBE
 		c.channels[cmd.args[1]] = cmd.args[0] == "SUBSCRIBE"
