@@ -78,7 +78,11 @@ func (w *world) checkEOF(c *client) {
 	}
 	wasReset := c.written > c.ackedAtClose // data for a closed socket causes a reset, which drops unsent replies
 	if len(c.in) > 0 && !wasReset && !slices.Contains([]string{"half_reply", "slow", "tunnel", "server", "drain_deadline"}, c.closeReason) && !c.tunnel() && !c.left {
-		w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
+		if c.closeReason == "maxclients" && (w.slowNetwork() || c.resumedAt >= c.busySince) {
+			w.expect(fullMasterCutsReply, "close", "%s is closed (maxclients) in the middle of a reply", c.name)
+		} else {
+			w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
+		}
 	}
 	if !c.halfClosed || w.disturbed(outage, c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {
 		return

@@ -12,6 +12,7 @@ import (
 type knownFault string
 
 const (
+	fullMasterCutsReply     knownFault = "full-master-cuts-reply"
 	promotedReplicaServes   knownFault = "promoted-replica-keeps-serving"
 	silentReplicaCounts     knownFault = "silent-replica-counts-as-connected"
 	distantReplicaIsIgnored knownFault = "distant-replica-does-not-confirm"
