@@ -199,7 +199,9 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 		return c.passwordChanged() || c.unauthenticated
 	case "EXECABORT":
 		return cmd.kind == kindExec && (c.tunnel() && because(outage) || strings.Contains(frame, "because of: ") && w.errorIsAllowed(cmd, execAbortCode(frame), frame) ||
-			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.outcome != unanswered || m.large && because(outage|reloading) }))
+			slices.ContainsFunc(cmd.tx.members, func(m *command) bool {
+				return m.outcome != unanswered || (m.large || m.beyondReplayBytes) && because(outage|reloading)
+			}))
 	case "ERR":
 		return strings.Contains(frame, "max number of clients") && c.tunnel() && because(nodeFull) ||
 			strings.Contains(frame, "WAIT cannot be used with replica") && c.tunnel() && because(outage) ||

@@ -104,6 +104,7 @@ func (c *client) issue(cmd *command) {
 	}
 	c.out = append(c.out, respclient.Request(cmd.args...)...)
 	cmd.end, cmd.issuedAt, cmd.writtenAt = c.written+len(c.out), now, never
+	cmd.beyondReplayBytes = cmd.end-c.writtenWhenIdle > int(c.holdfast.current.cfg.Limits.ReplayBytes)
 	cmd.mustSee = c.holdfast.acked[cmd.key]
 	c.pending, c.usedLarge = append(c.pending, cmd), c.usedLarge || cmd.large
 	if c.w.net.Tracing() {

@@ -78,8 +78,9 @@ type command struct {
 	answeredBy          *execution // whose reply the client got
 	value               *command   // for a read: the write whose value it returned
 
-	followsLostConn  bool // its client's connection may have broken between the last reply and the first send
-	restartUnnoticed bool // last sent to a master that had restarted since its last probe
+	beyondReplayBytes bool // its pipeline exceeded limits.replay_bytes when it was issued
+	followsLostConn   bool // its client's connection may have broken between the last reply and the first send
+	restartUnnoticed  bool // last sent to a master that had restarted since its last probe
 }
 
 // transaction is a MULTI with its commands.
