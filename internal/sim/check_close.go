@@ -14,9 +14,20 @@ func (w *world) checkClose(c *client, reason string) {
 	c.closeReason, c.ackedAtClose = reason, c.written-c.socket.Unacked()
 	w.count("closes " + reason)
 	w.net.Logf(c.name, "is closed by holdfast: %s", reason)
-	if !c.closed && !w.closeIsAllowed(c, reason) {
+	switch {
+	case c.closed || w.closeIsAllowed(c, reason):
+	case reason == "server" && w.firstMasterWasPromotedAgain(c.holdfast.current):
+		w.expect(newProcessLacksGrace, "close-server", "%s is closed with %d commands unanswered", c.name, len(c.pending))
+	default:
 		w.violate("close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
 	}
+}
+
+// firstMasterWasPromotedAgain reports whether the first master that p served has just been promoted
+// a second time, in the 3 s for which holdfast should keep its clients.
+func (w *world) firstMasterWasPromotedAgain(p *process) bool {
+	at := w.cluster.RepeatedPromotionAt
+	return p.view().Master == p.firstMaster && at > max(p.firstServedAt, w.net.Now()-recoveryTime) && at < p.firstServedAt+3*time.Second
 }
 
 // closeIsAllowed applies the tables of "Closed connections" in docs/promises.md.

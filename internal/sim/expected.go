@@ -12,6 +12,7 @@ import (
 type knownFault string
 
 const (
+	newProcessLacksGrace      knownFault = "new-process-misses-promotion"
 	loadingMasterLacksScripts knownFault = "loading-master-lacks-scripts"
 	fullMasterCutsReply       knownFault = "full-master-cuts-reply"
 	promotedReplicaServes     knownFault = "promoted-replica-keeps-serving"

@@ -50,6 +50,8 @@ type process struct {
 	serving   bool
 	changedAt time.Duration // when the View last changed
 
+	firstMaster   string // of its first serving View
+	firstServedAt time.Duration
 	reconnectedAt time.Duration // when it last sent the first command under a serving View
 }
 
@@ -123,6 +125,9 @@ func (p *process) startTracker() {
 			v := p.view()
 			p.w.net.Do(func() {
 				p.serving, p.changedAt = v.Serving(), p.w.net.Now()
+				if p.serving && p.firstMaster == "" {
+					p.firstMaster, p.firstServedAt = v.Master, p.changedAt
+				}
 				p.w.net.Logf(p.name, "View %d: %v %s", v.Seq, v.State, v.Master)
 				p.w.checkView(p, v)
 			})
