@@ -108,6 +108,11 @@ func (w *world) checkOtherReply(cmd *command, frame string) bool {
 		role := slices.IndexFunc(reply.Elems, func(e respclient.Reply) bool { return e.Text == "role" })
 		// Without a valid login of its own, holdfast learns from this reply that a replica was promoted.
 		unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && w.disturbed(passwordChanged, cmd.issuedAt) && w.disturbed(failingOver|unsettled, cmd.issuedAt)
+		if role >= 0 && !unchecked && c.replicaOnly() && !c.tunnel() && reply.Elems[role+1].Text == "master" &&
+			w.disturbed(replicaFrozen|masterFrozen, cmd.issuedAt) && w.disturbed(failingOver, cmd.issuedAt) {
+			w.expect(promotedReplicaServes, "reply", "%v reports the role master", cmd)
+			unchecked = true
+		}
 		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3) && (c.tunnel() || unchecked || (reply.Elems[role+1].Text == "master") != c.replicaOnly())
 	default: // SUBSCRIBE or UNSUBSCRIBE
 		c.channels[cmd.args[1]] = cmd.args[0] == "SUBSCRIBE"
@@ -189,12 +194,19 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 	case "BUSY":
 		return because(writesPaused)
 	case "NOSCRIPT":
+		// Without a run ID, the probe could not log in, and so did not wait until the data was loaded.
+		if p := c.holdfast.current; !cmd.restartUnnoticed && p.view().RunID == "" && w.disturbed(nodeKilled, p.startedAt) && w.disturbed(passwordChanged, p.startedAt) {
+			w.expect(loadingMasterLacksScripts, "error-NOSCRIPT", "%v gets %s", cmd, shorten(frame, 200))
+			return true
+		}
 		return cmd.restartUnnoticed && because(nodeKilled)
 	case "WRONGPASS", "NOAUTH":
 		return c.passwordChanged() || c.unauthenticated
 	case "EXECABORT":
 		return cmd.kind == kindExec && (c.tunnel() && because(outage) || strings.Contains(frame, "because of: ") && w.errorIsAllowed(cmd, execAbortCode(frame), frame) ||
-			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.outcome != unanswered || m.large && because(outage|reloading) }))
+			slices.ContainsFunc(cmd.tx.members, func(m *command) bool {
+				return m.outcome != unanswered || (m.large || m.beyondReplayBytes) && because(outage|reloading)
+			}))
 	case "ERR":
 		return strings.Contains(frame, "max number of clients") && c.tunnel() && because(nodeFull) ||
 			strings.Contains(frame, "WAIT cannot be used with replica") && c.tunnel() && because(outage) ||
@@ -219,7 +231,8 @@ func (tx *transaction) openedAt() time.Duration {
 
 func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	resendable := cmd.sends <= maxResends && !c.exceedsReplayBytes()
+	// A connection that broke while the client was idle counts as an attempt.
+	resendable := (cmd.sends < maxResends || cmd.sends == maxResends && !cmd.followsLostConn) && !c.exceedsReplayBytes()
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false

@@ -125,7 +125,7 @@ func TestFixedAddsListedSeeds(t *testing.T) {
 		if (err != nil) != wantErr {
 			t.Fatalf("%q: error %v", text, err)
 		}
-		if err == nil && !slices.Equal(slices.Collect(fixed)[lastFixed:], []uint64{900000001}) {
+		if err == nil && !slices.Equal(slices.Collect(fixed), slices.AppendSeq([]uint64{1, 900000001}, Range(2, lastFixed))) {
 			t.Errorf("%q: got %v", text, slices.Collect(fixed))
 		}
 	}

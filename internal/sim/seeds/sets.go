@@ -28,7 +28,7 @@ func Fixed(root string) (iter.Seq[uint64], error) {
 	if err != nil {
 		return nil, err
 	}
-	all := slices.Collect(Range(1, lastFixed))
+	var all []uint64 // the listed seeds come first, because they find rare faults
 	for i, line := range strings.Split(string(text), "\n") {
 		line, _, _ = strings.Cut(line, "#")
 		fields := strings.Fields(line)
@@ -39,6 +39,11 @@ func Fixed(root string) (iter.Seq[uint64], error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %q is not a seed", path, i+1, fields[0])
 		}
+		if !slices.Contains(all, seed) {
+			all = append(all, seed)
+		}
+	}
+	for seed := range Range(1, lastFixed) {
 		if !slices.Contains(all, seed) {
 			all = append(all, seed)
 		}
