@@ -263,6 +263,9 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 		if l.replies.leaveUpstream(s); !s.isWaiting() {
 			return
 		}
+		if s.wait.since.IsZero() && !since.IsZero() {
+			s.backend.master.waiting.Add(1) // as startWaiting would have
+		}
 		s.wait.since = since
 	}
 	s.in.abort.reply = reply

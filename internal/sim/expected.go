@@ -18,7 +18,6 @@ const (
 	fullMasterRestartsWait    knownFault = "full-master-restarts-wait"
 	newProcessInMinority      knownFault = "new-process-serves-on-minority-side"
 	poolReadsOldData          knownFault = "other-connection-reads-old-data"
-	waitingCountTooLow        knownFault = "waiting-clients-undercounted"
 	newProcessLacksGrace      knownFault = "new-process-misses-promotion"
 	loadingMasterLacksScripts knownFault = "loading-master-lacks-scripts"
 	fullMasterCutsReply       knownFault = "full-master-cuts-reply"

@@ -53,7 +53,6 @@ type process struct {
 	firstMaster   string // of its first serving View
 	firstServedAt time.Duration
 	reconnectedAt time.Duration // when it last sent the first command under a serving View
-	undercounts   bool          // see waitingCountTooLow
 }
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
@@ -113,7 +112,7 @@ func (p *process) create() {
 		}
 	})
 	p.proxy.Observe(
-		func(err error) { w.net.Do(func() { w.reportInvariant(p, err) }) },
+		func(err error) { w.net.Do(func() { w.violate("loop-invariant", "%s: %v", p.name, err) }) },
 		func(addr netip.AddrPort, reason string) {
 			w.net.Do(func() { w.checkClose(w.clients[addr.String()], reason) })
 		})
