@@ -237,6 +237,7 @@ func TestClientNameSurvivesBusyNode(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
+	c.doExpect(pong, "PING") // holdfast has restored the shared name, so WATCH can take over the connection
 	a.Handle("CLIENT", redistest.Error("BUSY Redis is busy running a script."))
 	c.doExpect(ok, "WATCH", "k")
 	a.Handle("CLIENT", redistest.Raw(bulk("holdfast")))
@@ -254,6 +255,7 @@ func TestConnectionWithWrongNameIsNotReused(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
+	c.doExpect(pong, "PING") // holdfast has restored the shared name, so WATCH can take over the connection
 	a.Handle("CLIENT", redistest.Error("BUSY Redis is busy running a script."))
 	c.doExpect(ok, "WATCH", "k")
 	c.doExpect(ok, "UNWATCH")
