@@ -9,6 +9,7 @@ import (
 // A waiting session may take a spare although it has no complete command, for example because that
 // command has expired. It must still label the spare, or it would never be idle again.
 func TestSpareIsLabeledWithoutCommand(t *testing.T) {
+	skipUnlessShared(t) // only shared listeners have spares
 	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "app")
