@@ -108,11 +108,11 @@ func (env *testEnv) checkStateAfterShutdown() {
 		if err := l.accounting().checkBalance(); err != nil {
 			env.t.Errorf("after shutdown: loop %d: %v", i, err)
 		}
-		if l.hold.activeDials != 0 {
-			env.t.Errorf("after shutdown: loop %d: activeDials = %d, want 0", i, l.hold.activeDials)
+		if l.activeDials != 0 {
+			env.t.Errorf("after shutdown: loop %d: activeDials = %d, want 0", i, l.activeDials)
 		}
-		if l.hold.heldBytes != 0 {
-			env.t.Errorf("after shutdown: loop %d: heldBytes = %d, want 0", i, l.hold.heldBytes)
+		if l.heldBytes != 0 {
+			env.t.Errorf("after shutdown: loop %d: heldBytes = %d, want 0", i, l.heldBytes)
 		}
 		if f := &env.proxy.fds; f.dialing.Load() != 0 || f.attached.Load() != 0 || env.proxy.fds.numUnsharedClients() != 0 {
 			env.t.Errorf("after shutdown: descriptors still counted: %d dialing, %d attached, %d clients", f.dialing.Load(), f.attached.Load(), env.proxy.fds.numUnsharedClients())

@@ -119,7 +119,7 @@ func (s *session) isReplicatedWrite(reply []byte) bool {
 
 // sendSeparately handles a reply that cannot be sent together with the preceding ones (before),
 // because it is replaced or must await acknowledgement. It returns false if the session is closed.
-func (l *replyHandler) sendSeparately(s *session, u *upstream, before, reply []byte, deliver bool) bool {
+func (l *loop) sendSeparately(s *session, u *upstream, before, reply []byte, deliver bool) bool {
 	replacement, needsAck := u.replacement, s.out.needsAck
 	u.replacement, s.out.needsAck = nil, false
 	if deliver {
@@ -151,7 +151,7 @@ func countLinkedReplicas(v *sentinel.View) (n int) {
 
 // sendAckRequests sends the ack requests that are due. It runs at the end of a round, so that one
 // request covers all writes answered in that round.
-func (l *replyHandler) sendAckRequests() {
+func (l *loop) sendAckRequests() {
 	for _, backend := range l.backends {
 		for _, acks := range backend.ackTrackers {
 			if l.draining && l.numSessions == 0 {
@@ -195,7 +195,7 @@ func (acks *ackTracker) startRequest(now time.Time) bool {
 
 // onAckResult releases the replies that enough replicas have confirmed. The result is ignored if
 // another node may have been promoted in the meantime, because that node may lack the writes.
-func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error) {
+func (l *loop) onAckResult(acks *ackTracker, result ackResult, err error) {
 	backend, v := acks.backend, acks.request.view
 	acks.applyResult(v, result.linked, err == nil && result.acked >= acks.request.replicas, err, l.now)
 	acks.request = ackRequest{}
@@ -215,9 +215,9 @@ func (l *replyHandler) onAckResult(acks *ackTracker, result ackResult, err error
 	})
 }
 
-// onView applies a new View. If a different process is now master, the old master's writes can
+// applyViewToAcks applies a new View. If a different process is now master, the old master's writes can
 // never be confirmed, so the request in flight is cancelled.
-func (l *replyHandler) onView(backend *backend) {
+func (l *loop) applyViewToAcks(backend *backend) {
 	for _, acks := range backend.ackTrackers {
 		if acks.retryAt = (time.Time{}); !backend.view.Serving() {
 			continue
@@ -231,7 +231,7 @@ func (l *replyHandler) onView(backend *backend) {
 }
 
 // cancelAckRequest abandons the request in flight, if any, and closes the control connection.
-func (l *replyHandler) cancelAckRequest(acks *ackTracker) {
+func (l *loop) cancelAckRequest(acks *ackTracker) {
 	l.closeControlConn(acks)
 	acks.request = ackRequest{}
 }

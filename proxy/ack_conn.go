@@ -33,13 +33,13 @@ var (
 // sendAckRequest sends the current ack request, or dials a control connection for it. The request
 // contains no client command, so it bypasses submit. This lets writes from before a fence still be
 // confirmed.
-func (l *replyHandler) sendAckRequest(acks *ackTracker) {
+func (l *loop) sendAckRequest(acks *ackTracker) {
 	cc := acks.control
 	if cc == nil || !sameProcess(cc.view, acks.request.view) {
 		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}
-		l.hold.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: replayPlan{login: acks.listener.redisLogin}})
+		l.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: replayPlan{login: acks.listener.redisLogin}})
 		return
 	}
 	publish := "SPUBLISH"
@@ -79,7 +79,7 @@ func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
 }
 
 // onControlConnDialed registers a new control connection and sends the current request on it.
-func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
+func (l *loop) onControlConnDialed(cc *controlConn, res dialResult) {
 	acks := cc.tracker
 	if cc != acks.control { // the dial was cancelled because the master changed
 		if res.err == nil {
@@ -100,7 +100,7 @@ func (l *replyHandler) onControlConnDialed(cc *controlConn, res dialResult) {
 }
 
 // onControlConnEvent reads the replies to an ack request.
-func (l *replyHandler) onControlConnEvent(cc *controlConn, ev uint32) {
+func (l *loop) onControlConnEvent(cc *controlConn, ev uint32) {
 	acks, u := cc.tracker, cc.upstream
 	n, full, errno := l.readFrom(u.fd, u.tls, l.buf)
 	if errno == syscall.EAGAIN {
@@ -159,7 +159,7 @@ func countRoleReplicas(role node.Reply) int {
 
 // onControlConnError closes the control connection. If the connection worked before, the master may
 // have closed it for being idle, so the request in flight is retried on a new one.
-func (l *replyHandler) onControlConnError(acks *ackTracker, cause error) {
+func (l *loop) onControlConnError(acks *ackTracker, cause error) {
 	reconnect := acks.control.hasReplied
 	switch l.closeControlConn(acks); {
 	case !acks.requestInFlight():
@@ -171,18 +171,18 @@ func (l *replyHandler) onControlConnError(acks *ackTracker, cause error) {
 }
 
 // closeControlConn closes the control connection or cancels its dial, if there is one.
-func (l *replyHandler) closeControlConn(acks *ackTracker) {
+func (l *loop) closeControlConn(acks *ackTracker) {
 	if acks.control == nil {
 		return
 	}
 	if acks.control.cancel(); acks.control.upstream != nil {
-		l.upstreams.closeUpstream(acks.control.upstream)
+		l.closeUpstream(acks.control.upstream)
 	}
 	acks.control = nil
 }
 
 // expireAcks times out ack requests and unconfirmed writes. It runs on every tick.
-func (l *replyHandler) expireAcks(backend *backend) {
+func (l *loop) expireAcks(backend *backend) {
 	for _, acks := range backend.ackTrackers {
 		if acks.requestInFlight() && acks.control.upstream != nil && l.now.Sub(acks.control.sentAt) > ackWaitTimeout+l.proxy.nodeTimeout {
 			l.onControlConnError(acks, os.ErrDeadlineExceeded)

@@ -83,7 +83,7 @@ func (lis *listener) requiredReplicas(v *sentinel.View) int {
 
 // hasReplicaShortage reports whether the master has had fewer replicas than the session's listener
 // requires for at least acknowledge_timeout.
-func (l *replyHandler) hasReplicaShortage(s *session) bool {
+func (l *loop) hasReplicaShortage(s *session) bool {
 	acks := s.ackTracker()
 	if !acks.hasFewerThan(s.listener.requiredReplicas(acks.view), time.Duration(s.listener.cfg.AcknowledgeTimeout), l.now) {
 		return false
@@ -108,7 +108,7 @@ func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool
 }
 
 // mayWrite reports whether a session may write now. It applies to listeners with guardsWrites set.
-func (l *replyHandler) mayWrite(s *session) bool {
+func (l *loop) mayWrite(s *session) bool {
 	limit := time.Duration(s.listener.cfg.MaxUnreplicated)
 	switch {
 	case !s.backend.view.Serving():

@@ -53,7 +53,7 @@ func (q *unconfirmedReplies) extend(p []byte) {
 // bufferUnconfirmed buffers the reply to a write until replicas confirm it. If there are too few
 // replicas and acknowledge_without is "continue", it sends the reply immediately. An empty reply is
 // a placeholder for a streamed one.
-func (l *replyHandler) bufferUnconfirmed(s *session, reply []byte) {
+func (l *loop) bufferUnconfirmed(s *session, reply []byte) {
 	if s.listener.cfg.AcknowledgeWithout == config.Continue && l.hasReplicaShortage(s) {
 		s.backend.counters.add(statUnconfirmed, 1)
 		l.send(s, reply)
@@ -68,12 +68,12 @@ func (l *replyHandler) bufferUnconfirmed(s *session, reply []byte) {
 	q.buf = append(q.buf, reply...)
 	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: s.upstream.view, requestSeq: acks.requestSeq + 1, replicas: s.listener.requiredReplicas(s.upstream.view), repliedAt: l.now, effect: s.out.replyEffect})
 	l.outputBytes += len(reply) + unconfirmedWriteSize
-	l.hold.scheduleScan()
+	l.scheduleScan()
 }
 
 // releaseConfirmed sends each client its output up to the first write that is neither confirmed nor
 // timed out.
-func (l *replyHandler) releaseConfirmed(acks *ackTracker, confirmed func(*unconfirmedWrite) bool) {
+func (l *loop) releaseConfirmed(acks *ackTracker, confirmed func(*unconfirmedWrite) bool) {
 	acks.sessions = slices.DeleteFunc(acks.sessions, func(s *session) bool {
 		return s.phase == phaseClosed || l.releaseSessionReplies(s, confirmed)
 	})
@@ -81,7 +81,7 @@ func (l *replyHandler) releaseConfirmed(acks *ackTracker, confirmed func(*unconf
 
 // releaseSessionReplies is releaseConfirmed for one session. It makes one system call regardless of
 // the length of the pipeline, and reports whether no unconfirmed replies remain.
-func (l *replyHandler) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrite) bool) (allReleased bool) {
+func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrite) bool) (allReleased bool) {
 	q := s.out.unconfirmed
 	var out []byte
 	remaining, truncated := *q, false

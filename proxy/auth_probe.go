@@ -56,7 +56,7 @@ func (s *session) needsAuthProbe() bool {
 
 // ensureAuthProbed returns true if the session needs no auth probe, or a recent result applies to
 // it. Otherwise it queues the session for a probe and returns false.
-func (l *holdManager) ensureAuthProbed(s *session) bool {
+func (l *loop) ensureAuthProbed(s *session) bool {
 	probe := &s.backend.authProbe
 	switch {
 	case !s.needsAuthProbe():
@@ -71,7 +71,7 @@ func (l *holdManager) ensureAuthProbed(s *session) bool {
 }
 
 // sendAuthProbe sends one probe for all waiting sessions, unless a probe is already in flight.
-func (l *holdManager) sendAuthProbe(backend *backend) {
+func (l *loop) sendAuthProbe(backend *backend) {
 	probe := &backend.authProbe
 	if probe.dialing || probe.upstream != nil || len(probe.covered)+len(probe.waiters) == 0 || backend.view != backend.master.tracker.View() || !backend.view.Serving() || l.now.Before(backend.nextDialAt) {
 		return
@@ -79,12 +79,12 @@ func (l *holdManager) sendAuthProbe(backend *backend) {
 	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // covered is not empty if the last probe was dropped
 	if u := backend.spares.findAnonymous(); u != nil && !probe.resetUnsupported {
 		backend.spares.remove(u)
-		if n, _ := l.upstreams.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
+		if n, _ := l.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
 			probe.upstream = u
 			l.scheduleScan()
 			return
 		}
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 	}
 	probe.dialing = true
 	l.enqueueDial(dialRequest{pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
@@ -101,7 +101,7 @@ func (p *sparePool) findAnonymous() *upstream {
 }
 
 // readAuthProbeReply reads the two single-line replies to cmdAuthProbe.
-func (l *holdManager) readAuthProbeReply(u *upstream) {
+func (l *loop) readAuthProbeReply(u *upstream) {
 	probe := &u.backend.authProbe
 	n, _, errno := l.readFrom(u.fd, u.tls, l.buf)
 	if errno == syscall.EAGAIN {
@@ -124,12 +124,12 @@ func (l *holdManager) readAuthProbeReply(u *upstream) {
 
 // completeAuthProbe applies a probe's result to the sessions that it covers, and keeps the
 // connection as a spare.
-func (l *holdManager) completeAuthProbe(u *upstream, loginRequired bool) {
+func (l *loop) completeAuthProbe(u *upstream, loginRequired bool) {
 	backend := u.backend
 	probe := &backend.authProbe
 	probe.loginRequired, probe.resultAt, backend.lastReplyAt = loginRequired, l.now, l.now
 	u.key = poolKey{proto: 2, loginRequired: loginRequired}
-	l.placement.putSpare(u)
+	l.putSpare(u)
 	covered := probe.covered
 	probe.covered = nil
 	for _, s := range covered {
@@ -151,7 +151,7 @@ func (s *session) setLoginRequired(loginRequired bool) {
 }
 
 // resumeAfterAuthProbe applies the probe's result to a session and resumes it.
-func (l *holdManager) resumeAfterAuthProbe(s *session, loginRequired bool) {
+func (l *loop) resumeAfterAuthProbe(s *session, loginRequired bool) {
 	s.setLoginRequired(loginRequired)
 	switch {
 	case s.phase != phaseWaiting:
@@ -172,25 +172,25 @@ func (probe *authProbe) requeue() {
 // checkAuthProbeStall retries a stalled probe if the node is responsive and only the probe's
 // connection is stuck. If the node responds only on new connections, the network has dropped all
 // older ones, so all spares are closed too.
-func (l *holdManager) checkAuthProbeStall(backend *backend) {
+func (l *loop) checkAuthProbeStall(backend *backend) {
 	switch probe := &backend.authProbe; {
 	case probe.upstream == nil || l.now.Sub(probe.sentAt) < stallThreshold:
 	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // the node replied on another connection
 		l.abortAuthProbe(backend)
 	case backend.master.tracker.VerifiedSince(backend.view, probe.sentAt):
-		l.placement.pruneSpares(backend, true)
+		l.pruneSpares(backend, true)
 		l.abortAuthProbe(backend)
 	default:
-		l.upstreams.probeIfSilent(probe.upstream)
+		l.probeIfSilent(probe.upstream)
 	}
 }
 
 // abortAuthProbe closes the connection of the probe in flight and starts a new probe.
-func (l *holdManager) abortAuthProbe(backend *backend) {
+func (l *loop) abortAuthProbe(backend *backend) {
 	if u := backend.authProbe.upstream; u != nil {
 		backend.authProbe.upstream = nil
 		backend.authProbe.requeue()
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 		l.sendAuthProbe(backend)
 	}
 }

@@ -169,15 +169,15 @@ func TestUnauthenticatedClientsHaveRedisLimits(t *testing.T) {
 func TestViewChangeWhileAuthProbeIsQueued(t *testing.T) {
 	skipUnlessShared(t)
 	env, _, b := newTwoNodeEnv(t)
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.hold.activeDials += maxConcurrentDials })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.activeDials += maxConcurrentDials })
 	c := env.dial()
 	c.sendCommand("SET", "k", "v")
 	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
 	env.switchMaster(b.Addr())
 	env.waitForViewApplied()
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		l.hold.activeDials -= maxConcurrentDials
-		l.hold.startQueuedDials()
+		l.activeDials -= maxConcurrentDials
+		l.startQueuedDials()
 	})
 	c.expect(ok)
 }

@@ -29,7 +29,7 @@ var cmdWrongPass = command.Encode("EVAL", "return redis.error_reply('"+strings.T
 // handleUnauthenticated handles a command from a client that has not sent the listener's password.
 // It allows only what Redis allows without authentication. Such a client never has pending
 // commands.
-func (l *localHandler) handleUnauthenticated(s *session, k command.Kind, frame []byte) bool {
+func (l *loop) handleUnauthenticated(s *session, k command.Kind, frame []byte) bool {
 	switch k {
 	case command.Auth, command.Hello:
 		return l.handleAuth(s, k, frame)
@@ -44,21 +44,21 @@ func (l *localHandler) handleUnauthenticated(s *session, k command.Kind, frame [
 
 // replyToAuth answers a command locally. The session must have no pending commands. It returns
 // false if the session is closed.
-func (l *localHandler) replyToAuth(s *session, text string) bool {
+func (l *loop) replyToAuth(s *session, text string) bool {
 	s.countAccepted(1)
 	if text[0] == '-' {
 		s.backend.countRefused(s, refusedAuth)
 	} else {
 		s.backend.countAnswered(s, 1)
 	}
-	return l.replies.sendLocalReply(s, text)
+	return l.sendLocalReply(s, text)
 }
 
 // handleAuth handles AUTH and the AUTH option of HELLO. A HELLO is forwarded with that option
 // removed.
-func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool {
+func (l *loop) handleAuth(s *session, k command.Kind, frame []byte) bool {
 	if s.state.InMulti() {
-		l.requests.enqueue(s, k, s.listener.rewriteAuthInMulti(k, frame))
+		l.enqueue(s, k, s.listener.rewriteAuthInMulti(k, frame))
 		return true
 	}
 	login, errReply := command.ParseLogin(k, frame)
@@ -78,12 +78,12 @@ func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool
 		if handled, ok := l.handleHello(s, login); handled {
 			return ok
 		}
-		if !l.placement.pin(s, command.PinLogin, keyAfterLogin(s, login)) {
+		if !l.pin(s, command.PinLogin, keyAfterLogin(s, login)) {
 			return false
 		}
 	}
 	if s.phase == phaseIdle {
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	}
 	if s.phase != phaseAttached || !s.upstream.usable() {
 		return false
@@ -91,7 +91,7 @@ func (l *localHandler) handleAuth(s *session, k command.Kind, frame []byte) bool
 	if s.stallIfPending() {
 		return false
 	}
-	l.requests.enqueue(s, command.Hello, login.Rest)
+	l.enqueue(s, command.Hello, login.Rest)
 	s.pending.last().flags |= flagBlocksPipeline
 	return true
 }

@@ -28,7 +28,7 @@ func (p *Proxy) loopForClient(id uint64) *loop { return p.loops[id%uint64(len(p.
 
 // rewriteReply replaces the node's client ids and scan cursors in a reply with the values that
 // clients see. It returns nil if the reply needs no change.
-func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) []byte {
+func (l *loop) rewriteReply(u *upstream, e *pendingEntry, frame []byte) []byte {
 	switch k := e.kind; {
 	case len(frame) == 0 || frame[0] == '-':
 	case e.inspect:
@@ -46,7 +46,7 @@ func (l *localHandler) rewriteReply(u *upstream, e *pendingEntry, frame []byte) 
 // rewriteExecReply is rewriteReply for EXEC. A command that subscribes to several channels has one
 // result per channel, so results can no longer be matched to commands. In that case the reply is
 // left unchanged.
-func (l *localHandler) rewriteExecReply(u *upstream, frame []byte) []byte {
+func (l *loop) rewriteExecReply(u *upstream, frame []byte) []byte {
 	end := bytes.IndexByte(frame, '\n') + 1
 	out, changed := bytes.Clone(frame[:end]), false
 	mayBeRenamed := false // by this transaction, which the session's state does not reflect yet
@@ -80,7 +80,7 @@ func isClientSubcommand(cmd []byte, name string) bool {
 }
 
 // rewriteClientIDs is rewriteReply for one reply to HELLO or CLIENT.
-func (l *localHandler) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) []byte {
+func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) []byte {
 	s := u.session
 	if k == command.Hello {
 		oldValue, rewritten := replaceMapInt(frame, "id", s.id)
@@ -150,7 +150,7 @@ func getNameReply(state *command.State) string {
 
 // rewriteClientList replaces the node's ids in a reply to CLIENT LIST or CLIENT INFO where the
 // client is known: for the session itself, and for the clients that its command named.
-func (l *localHandler) rewriteClientList(s *session, frame []byte) []byte {
+func (l *loop) rewriteClientList(s *session, frame []byte) []byte {
 	text, ok := resp.String(frame)
 	if !ok {
 		return nil

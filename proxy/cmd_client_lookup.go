@@ -102,7 +102,7 @@ func isNumber(word []byte) bool {
 // if the session must wait for the lookup. A KILL that filters only by id is left unchanged: the
 // node checks the permission, and killByIDs closes the clients. killsSelf reports whether the
 // command may close the calling client.
-func (l *localHandler) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf bool) {
+func (l *loop) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf bool) {
 	args := resp.Args(nil, frame)
 	ids, needsExclusive := parseClientIDs(args)
 	if len(ids) == 0 {
@@ -134,7 +134,7 @@ func (l *localHandler) resolveClientIDs(s *session, frame []byte) (cmd []byte, k
 const maxLookupRetries = 100
 
 // startClientLookup queries all loops for the clients with these ids.
-func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusive bool) {
+func (l *loop) startClientLookup(s *session, ids []uint64, needsExclusive bool) {
 	lookup := &clientLookup{ids: ids, nodeIDs: map[uint64]uint64{}}
 	if s.state.InMulti() {
 		maps.Copy(lookup.nodeIDs, s.clientRefs.lookup.results()) // the reply to EXEC covers several commands
@@ -147,12 +147,12 @@ func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusiv
 					lookup.nodeIDs[id] = nodeID
 				}
 				if lookup.pendingLoops--; lookup.pendingLoops == 0 && s.clientRefs.lookup == lookup && s.phase != phaseClosed {
-					l.requests.unstall(s)
+					l.unstall(s)
 				}
 			})
 		}
 		if other.post(func(other *loop) {
-			other.local.findClients(s.backend.master, ids, needsExclusive, maxLookupRetries, report)
+			other.findClients(s.backend.master, ids, needsExclusive, maxLookupRetries, report)
 		}) {
 			lookup.pendingLoops++
 		}
@@ -161,7 +161,7 @@ func (l *localHandler) startClientLookup(s *session, ids []uint64, needsExclusiv
 
 // findClients calls report with those of the given clients that belong to this loop and to master
 // m. If needsExclusive is set, it pins them and first waits until each has an exclusive upstream.
-func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool, retries int, report func(map[uint64]uint64)) {
+func (l *loop) findClients(m *master, ids []uint64, needsExclusive bool, retries int, report func(map[uint64]uint64)) {
 	found, missing := map[uint64]uint64{}, false
 	for s := range l.sessionsOf(l.backends[m.index]) { // clients of other masters are ignored
 		if _, named := slices.BinarySearch(ids, s.id); !named {
@@ -173,7 +173,7 @@ func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool,
 		}
 		if needsExclusive {
 			missing = missing || !exclusive
-			l.placement.pinForClientCommand(s)
+			l.pinForClientCommand(s)
 		}
 	}
 	if !missing || retries == 0 {
@@ -181,7 +181,7 @@ func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool,
 		return
 	}
 	time.AfterFunc(tickInterval, func() {
-		if !l.post(func(l *loop) { l.local.findClients(m, ids, needsExclusive, retries-1, report) }) {
+		if !l.post(func(l *loop) { l.findClients(m, ids, needsExclusive, retries-1, report) }) {
 			report(found)
 		}
 	})
@@ -189,7 +189,7 @@ func (l *localHandler) findClients(m *master, ids []uint64, needsExclusive bool,
 
 // killByIDs closes the clients that a CLIENT KILL selects by id, and returns their number. It is
 // called after the node has accepted the command.
-func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
+func (l *loop) killByIDs(s *session, args [][]byte) (killed int64) {
 	includeSelf, onlyIDs := parseKillFilter(args)
 	if !onlyIDs {
 		return 0 // the node has closed their connections
@@ -202,7 +202,7 @@ func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
 		case id == s.id:
 			s.closure.reason = closeKilled
 			s.upstream.setState(upstreamDead)
-		case !l.proxy.loopForClient(id).post(func(l *loop) { l.local.killClient(id) }):
+		case !l.proxy.loopForClient(id).post(func(l *loop) { l.killClient(id) }):
 			continue
 		}
 		killed++
@@ -211,7 +211,7 @@ func (l *localHandler) killByIDs(s *session, args [][]byte) (killed int64) {
 }
 
 // killClient closes the client with this id and reports whether it was found.
-func (l *localHandler) killClient(id uint64) (found bool) {
+func (l *loop) killClient(id uint64) (found bool) {
 	for s := range l.allSessions() {
 		if s.id == id {
 			l.closeSession(s, closeKilled)

@@ -40,7 +40,7 @@ func (out *clientOutput) enableReplies() {
 
 // sendLocalReply sends a reply that holdfast generated, unless CLIENT REPLY suppresses it. It must
 // be the next reply that the client expects. sendLocalReply returns false if the session is closed.
-func (l *replyHandler) sendLocalReply(s *session, text string) bool {
+func (l *loop) sendLocalReply(s *session, text string) bool {
 	return !s.consumeReplyMode() || l.send(s, []byte(text))
 }
 
@@ -51,7 +51,7 @@ var cmdClientReplyOn = command.Encode("CLIENT", "REPLY", "ON")
 var replyModeByOption = map[string]replyMode{"on": replyModeOn, "skip": replyModeSkip, "off": replyModeOff}
 
 // handleClientReply handles CLIENT REPLY. If handled is true, ok is the result for handleCommand.
-func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok bool) {
+func (l *loop) handleClientReply(s *session, frame []byte) (handled, ok bool) {
 	var argBuf [4][]byte
 	args := resp.Args(argBuf[:0], frame)
 	if len(args) != 3 || !command.Is(args[1], "reply") {
@@ -67,10 +67,10 @@ func (l *localHandler) handleClientReply(s *session, frame []byte) (handled, ok 
 		case s.state.InMulti():
 			// The command would run in the middle of EXEC and truncate its reply.
 			s.countAccepted(1)
-			l.replies.replySynthetic(s, replyClientReplyInMulti)
+			l.replySynthetic(s, replyClientReplyInMulti)
 			return true, true
 		}
-		l.requests.enqueue(s, command.ClientReply, cmdClientReplyOn)
+		l.enqueue(s, command.ClientReply, cmdClientReplyOn)
 		s.pending.last().arg = uint16(mode)
 		return true, true
 	}
@@ -92,7 +92,7 @@ func (u *upstream) applyReplyMode(mode replyMode) (deliver bool) {
 
 // handleEmptyRequest handles an empty request. Redis does not reply to it, but it counts as the
 // next command for CLIENT REPLY SKIP. handleEmptyRequest returns false if the request must wait.
-func (l *requestHandler) handleEmptyRequest(s *session) bool {
+func (l *loop) handleEmptyRequest(s *session) bool {
 	if s.pending == nil {
 		s.consumeReplyMode()
 		return true

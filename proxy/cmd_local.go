@@ -7,16 +7,12 @@ import (
 	"holdfast/resp"
 )
 
-// localHandler answers commands that need no node, and rewrites commands that the node would
-// interpret differently than the client intends.
-type localHandler struct{ *loop }
-
 // tryHandle handles commands that may not need an upstream. If handled is true, the caller must not
 // process the command further, and ok is false if the session must wait.
-func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok bool) {
+func (l *loop) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok bool) {
 	switch {
 	case k == command.Replication:
-		return true, l.requests.handleSpecial(s, k, frame)
+		return true, l.handleSpecial(s, k, frame)
 	case k == command.Auth && s.listener.cfg.Password != "" && !s.state.InMulti():
 		if s.stallIfPending() {
 			return true, false
@@ -39,7 +35,7 @@ func (l *localHandler) tryHandle(s *session, k command.Kind, frame []byte) (hand
 // handleSelect moves a session on a shared upstream to the pool of the requested database. The
 // SELECT is sent there although it has no effect, so that Redis checks every time whether the
 // database exists and the user may select it.
-func (l *localHandler) handleSelect(s *session, frame []byte) (handled, ok bool) {
+func (l *loop) handleSelect(s *session, frame []byte) (handled, ok bool) {
 	var argBuf [4][]byte
 	args := resp.Args(argBuf[:0], frame)
 	if len(args) != 2 {
@@ -59,7 +55,7 @@ func (l *localHandler) handleSelect(s *session, frame []byte) (handled, ok bool)
 
 // handleScriptKill sends a command that may kill a script through the pool of database 0, because a
 // busy server refuses SELECT on a new connection.
-func (l *localHandler) handleScriptKill(s *session, frame []byte) bool {
+func (l *loop) handleScriptKill(s *session, frame []byte) bool {
 	if s.stallIfPending() {
 		return false
 	}
@@ -70,7 +66,7 @@ func (l *localHandler) handleScriptKill(s *session, frame []byte) bool {
 
 // handleHello is like handleSelect, for a HELLO without a login. A HELLO with a login is never sent
 // on a shared upstream, because Redis may not reply if it fails.
-func (l *localHandler) handleHello(s *session, login command.Login) (handled, ok bool) {
+func (l *loop) handleHello(s *session, login command.Login) (handled, ok bool) {
 	if s.stallIfPending() {
 		return true, false
 	}
@@ -83,41 +79,41 @@ func (l *localHandler) handleHello(s *session, login command.Login) (handled, ok
 
 // switchPool moves a session that has no pending commands to the shared pool for target, and queues
 // cmd, the command that causes the switch. It returns false if the session is closed.
-func (l *localHandler) switchPool(s *session, target poolKey, k command.Kind, cmd []byte) bool {
-	l.replies.detach(s)
+func (l *loop) switchPool(s *session, target poolKey, k command.Kind, cmd []byte) bool {
+	l.detach(s)
 	s.membership.targetKey, s.membership.lane = &target, laneDefault
-	l.requests.enqueue(s, k, cmd)
+	l.enqueue(s, k, cmd)
 	s.in.stall() // the reply determines the pool for the following commands
-	l.hold.requestUpstream(s)
+	l.requestUpstream(s)
 	return s.phase != phaseClosed
 }
 
 // finishPoolSwitch completes a pool switch once its command is answered and nothing else is
 // pending.
-func (l *localHandler) finishPoolSwitch(s *session) {
+func (l *loop) finishPoolSwitch(s *session) {
 	s.membership.targetKey = nil
 	if sh := s.sharedState(); sh != nil && sh.pool.key != sharedPoolKey(s) {
-		l.replies.detach(s)
+		l.detach(s)
 	}
 }
 
 // refuseSelect answers a session's SELECT with the error that the node returned for the SELECT in
 // the handshake of a new upstream.
-func (l *localHandler) refuseSelect(s *session, reply string) {
+func (l *loop) refuseSelect(s *session, reply string) {
 	s.setPhase(phaseIdle)
 	s.pending.pop()
 	s.backend.countAnswered(s, 1)
-	if l.replies.sendLocalReply(s, reply+"\r\n") {
-		l.replies.sendSyntheticReplies(s)
+	if l.sendLocalReply(s, reply+"\r\n") {
+		l.sendSyntheticReplies(s)
 	}
 }
 
 // replyAsServer answers a command locally and counts it as if the server had replied. The session
 // must have no pending commands. It returns false if the session is closed.
-func (l *localHandler) replyAsServer(s *session, text string) bool {
+func (l *loop) replyAsServer(s *session, text string) bool {
 	s.countAccepted(1)
 	s.backend.countAnswered(s, 1)
-	return l.replies.sendLocalReply(s, text)
+	return l.sendLocalReply(s, text)
 }
 
 // pushInvalidateAll is the push that invalidates all cached keys. holdfast sends it to a tracking
@@ -128,7 +124,7 @@ const pushInvalidateAll = ">2\r\n$10\r\ninvalidate\r\n_\r\n"
 // ensureTracking sends the deferred CLIENT TRACKING to the node before the first command that
 // depends on it. It returns false if the session must wait, for earlier replies or for an upstream
 // with tracking enabled.
-func (l *localHandler) ensureTracking(s *session, frame []byte) bool {
+func (l *loop) ensureTracking(s *session, frame []byte) bool {
 	if !s.state.NeedsOptIn(frame) {
 		return true
 	}
@@ -137,10 +133,10 @@ func (l *localHandler) ensureTracking(s *session, frame []byte) bool {
 	}
 	cmd := s.state.TakeOptIn()
 	if s.state.InMulti() {
-		l.replies.leaveUpstream(s) // the next upstream enables tracking first and then queues the transaction again
+		l.leaveUpstream(s) // the next upstream enables tracking first and then queues the transaction again
 		return false
 	}
 	s.upstream.stateVersion, s.upstream.tainted = s.state.Version(), true
-	l.placement.enqueueInternal(s, cmd)
+	l.enqueueInternal(s, cmd)
 	return true
 }

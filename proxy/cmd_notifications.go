@@ -22,7 +22,7 @@ const (
 // handleMaintNotifications answers CLIENT MAINT_NOTIFICATIONS whatever the state of the connection,
 // because after one error go-redis never sends it again, on any connection, until its process
 // exits. Inside a transaction it is forwarded, and Redis refuses it like any unknown command.
-func (l *localHandler) handleMaintNotifications(s *session, frame []byte) (handled, ok bool) {
+func (l *loop) handleMaintNotifications(s *session, frame []byte) (handled, ok bool) {
 	endpoint, isNotify, valid := command.ParseNotify(frame)
 	if !isNotify {
 		return false, false
@@ -91,7 +91,7 @@ func (p *Proxy) watchFailoverAlerts(ctx context.Context, m *master) {
 		for _, l := range p.loops {
 			l.post(func(l *loop) {
 				l.backends[m.index].failoverNotice = notice
-				l.local.broadcastFailover(m.index, notice, 0)
+				l.broadcastFailover(m.index, notice, 0)
 			})
 		}
 		select {
@@ -119,11 +119,11 @@ const notifyBatchSize = 256
 
 // broadcastFailover calls notifyFailover for a master's clients, in batches, starting at descriptor
 // fd.
-func (l *localHandler) broadcastFailover(masterIndex int, notice *failoverNotice, fd int) {
+func (l *loop) broadcastFailover(masterIndex int, notice *failoverNotice, fd int) {
 	backend := l.backends[masterIndex]
 	for notified := 0; fd < len(l.slots) && backend.failoverNotice == notice; fd++ {
 		if notified == notifyBatchSize {
-			l.post(func(l *loop) { l.local.broadcastFailover(masterIndex, notice, fd) })
+			l.post(func(l *loop) { l.broadcastFailover(masterIndex, notice, fd) })
 			return
 		}
 		if s := l.slots[fd].session; s != nil && s.backend == backend && l.notifyFailover(s) {
@@ -135,7 +135,7 @@ func (l *localHandler) broadcastFailover(masterIndex int, notice *failoverNotice
 // notifyFailover sends the start or end of a failover to a client that requested notifications and
 // has not received it yet. In the middle of a reply, or while the protocol version may be changing,
 // the push is deferred until the reply is complete.
-func (l *localHandler) notifyFailover(s *session) (notified bool) {
+func (l *loop) notifyFailover(s *session) (notified bool) {
 	notice := s.backend.failoverNotice
 	if s.out.notificationPending = false; notice == nil || s.closure.closing || s.state.Notified() == command.EndpointUnasked || notice.appliesTo(s) == s.out.failoverNotified {
 		return false
@@ -144,20 +144,20 @@ func (l *localHandler) notifyFailover(s *session) (notified bool) {
 		return false
 	}
 	if s.out.failoverNotified = !s.out.failoverNotified; !s.out.failoverNotified {
-		return l.replies.send(s, notice.endPush)
+		return l.send(s, notice.endPush)
 	}
-	return l.replies.send(s, notice.beginPush)
+	return l.send(s, notice.beginPush)
 }
 
 // notifyFailoverEnd sends FAILED_OVER to a client that has received FAILING_OVER. It is called
 // before a command that turns notifications off or makes them undeliverable. It returns false if
 // the session is closed.
-func (l *localHandler) notifyFailoverEnd(s *session) bool {
+func (l *loop) notifyFailoverEnd(s *session) bool {
 	if !s.out.failoverNotified {
 		return true
 	}
 	s.out.failoverNotified, s.out.notificationPending = false, true // notify again if the command fails and notifications stay on
-	return l.replies.send(s, s.backend.failoverNotice.endPush)
+	return l.send(s, s.backend.failoverNotice.endPush)
 }
 
 // Clients that requested maintenance notifications are notified when this process shuts down, so
@@ -185,7 +185,7 @@ var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []by
 
 // sendMovingPush asks a client to reconnect, if it can safely act on the push and would benefit
 // from it.
-func (l *localHandler) sendMovingPush(s *session, push []byte) {
+func (l *loop) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
 	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
 		return
@@ -196,7 +196,7 @@ func (l *localHandler) sendMovingPush(s *session, push []byte) {
 	case !s.backend.view.Serving() && !s.usesLibrary(timeoutExtendingLibraries):
 		return // go-redis would apply its 10 s timeout to the next connection, where commands are held too
 	}
-	if l.replies.send(s, push) {
+	if l.send(s, push) {
 		s.closure.movingSentAt = l.now
 	}
 }

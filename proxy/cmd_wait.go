@@ -30,7 +30,7 @@ func (st *sendState) recordWrite(u *upstream) {
 
 // handleWait ensures that a WAIT covers the session's writes. It reports whether it has queued the
 // WAIT itself.
-func (l *localHandler) handleWait(s *session, frame []byte) (handled bool) {
+func (l *loop) handleWait(s *session, frame []byte) (handled bool) {
 	lastWrite := s.lastSend.writeUpstream
 	switch {
 	case lastWrite == nil: // the session has written nothing
@@ -38,13 +38,13 @@ func (l *localHandler) handleWait(s *session, frame []byte) (handled bool) {
 	case !sameProcess(lastWrite.view, s.upstream.view) || s.backend.masterChangedAfter(lastWrite.view):
 		// The master that took the write is gone. Forward the WAIT anyway, so that the new master
 		// checks the client's permission.
-		l.requests.enqueue(s, command.Wait, frame)
+		l.enqueue(s, command.Wait, frame)
 		s.pending.last().flags |= flagWaitBarrier
 		return true
 	case !s.backend.master.commandTable.Load().MayHave("spublish"):
-		l.placement.enqueueInternal(s, cmdPing)
+		l.enqueueInternal(s, cmdPing)
 	default:
-		l.placement.enqueueInternal(s, cmdWaitBarrier)
+		l.enqueueInternal(s, cmdWaitBarrier)
 		s.pending.last().flags |= flagWaitBarrier
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = s.upstream, false
 	}
@@ -71,7 +71,7 @@ func isValidWait(frame []byte) bool {
 // barrier is answered with 0 replicas. If the refusal is permanent (NOPERM or an unknown command),
 // later WAITs also report 0 until the client writes again, and all further writes of its user are
 // sent on exclusive upstreams, where WAIT needs no barrier.
-func (l *localHandler) onWaitBarrierRefused(s *session, refusal []byte) {
+func (l *loop) onWaitBarrierRefused(s *session, refusal []byte) {
 	for i := s.pending.current; i < len(s.pending.entries); i++ {
 		if e := &s.pending.entries[i]; e.kind == command.Wait {
 			e.flags |= flagWaitBarrier

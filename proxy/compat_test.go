@@ -160,14 +160,14 @@ func TestCommandBeforeHalfCloseIsSent(t *testing.T) {
 		close(ready)
 		<-sent
 		s := l.onlySession()
-		l.requests.onClientEvent(s, sys.EventRead&^sys.EventPeerClosed)
+		l.onClientEvent(s, sys.EventRead&^sys.EventPeerClosed)
 		eventually(t, "the upstream to be attached", func() bool { l.runTasks(); l.resumeDeferred(); return s.phase == phaseAttached })
 		c.closeWrite()
 		eventually(t, "the client's half-close", func() bool {
 			_, _, err := syscall.Recvfrom(s.fd, make([]byte, 1), syscall.MSG_PEEK)
 			return err == nil
 		})
-		l.requests.onClientEvent(s, sys.EventRead&^sys.EventHangup)
+		l.onClientEvent(s, sys.EventRead&^sys.EventHangup)
 		close(done)
 	})
 	<-ready

@@ -139,7 +139,7 @@ func (l *loop) closeClientsAt(addrs []netip.Addr) (closed int) {
 	}
 	for fd := range l.slots {
 		if u := l.slots[fd].upstream; u != nil && u.isStuck(l.now) {
-			l.replies.onUpstreamLost(u, "writes to the master are stuck, and the virtual address is moving to another holdfast node")
+			l.onUpstreamLost(u, "writes to the master are stuck, and the virtual address is moving to another holdfast node")
 		}
 	}
 	return closed

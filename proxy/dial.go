@@ -93,7 +93,7 @@ type dialResult struct {
 }
 
 // enqueueDial queues a dial. Connections that serve many clients are dialed first.
-func (l *holdManager) enqueueDial(req dialRequest) {
+func (l *loop) enqueueDial(req dialRequest) {
 	if req.session == nil {
 		l.sharedDials = append(l.sharedDials, req)
 	} else {
@@ -103,7 +103,7 @@ func (l *holdManager) enqueueDial(req dialRequest) {
 }
 
 // startQueuedDials starts queued dials, up to maxConcurrentDials.
-func (l *holdManager) startQueuedDials() {
+func (l *loop) startQueuedDials() {
 	for l.activeDials < maxConcurrentDials && len(l.sharedDials)+len(l.exclusiveDials) > 0 {
 		queue := &l.exclusiveDials
 		if len(l.sharedDials) > 0 {
@@ -123,7 +123,7 @@ func (l *holdManager) startQueuedDials() {
 			l.tryAttach(req.session)
 		case !l.reserveFD(req):
 			l.activeDials++
-			l.post(func(l *loop) { l.hold.onDialed(req, dialResult{fd: -1, err: errFDLimit}) })
+			l.post(func(l *loop) { l.onDialed(req, dialResult{fd: -1, err: errFDLimit}) })
 		default:
 			l.activeDials++
 			go l.runDial(req)
@@ -133,7 +133,7 @@ func (l *holdManager) startQueuedDials() {
 
 // runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
 // bounded by the dial and handshake timeouts.
-func (l *holdManager) runDial(req dialRequest) {
+func (l *loop) runDial(req dialRequest) {
 	res := dialResult{fd: -1}
 	var replayErr *replayError
 	if res.err = l.proxy.connect(&req, &res); req.fallback.steps != nil && errors.As(res.err, &replayErr) {
@@ -143,19 +143,19 @@ func (l *holdManager) runDial(req dialRequest) {
 	if onUnreachable := l.proxy.nodes.OnUnreachable; onUnreachable != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
 		onUnreachable(req.view.Master) // its host name may now resolve to a different address
 	}
-	if !l.post(func(l *loop) { l.hold.onDialed(req, res) }) && res.fd >= 0 {
+	if !l.post(func(l *loop) { l.onDialed(req, res) }) && res.fd >= 0 {
 		sys.Close(res.fd)
 	}
 }
 
 // onDialed dispatches the result of runDial.
-func (l *holdManager) onDialed(req dialRequest, res dialResult) {
+func (l *loop) onDialed(req dialRequest, res dialResult) {
 	l.activeDials--
 	switch {
 	case req.replica != nil:
-		l.replicas.onDialed(req, res)
+		l.onReplicaDialed(req, res)
 	case req.control != nil:
-		l.replies.onControlConnDialed(req.control, res)
+		l.onControlConnDialed(req.control, res)
 	case req.pool != nil:
 		l.onSharedDialed(req, res)
 	default:
@@ -170,7 +170,7 @@ func (l *holdManager) onDialed(req dialRequest, res dialResult) {
 
 // finishPriorityDial records that a session's dial has finished, if it was part of a priority
 // reconnect.
-func (l *holdManager) finishPriorityDial(req dialRequest) {
+func (l *loop) finishPriorityDial(req dialRequest) {
 	if req.priority != nil {
 		l.priorityReconnectDone(req.priority, req.backend.master)
 	}
@@ -178,7 +178,7 @@ func (l *holdManager) finishPriorityDial(req dialRequest) {
 
 // onDialError handles a failed dial. The session goes back to waiting, or is closed if the error is
 // specific to it. backend.nextDialAt keeps other sessions from retrying immediately.
-func (l *holdManager) onDialError(req dialRequest, err error) {
+func (l *loop) onDialError(req dialRequest, err error) {
 	req.backend.counters.add(statAttachFailed, 1)
 	var replayErr *replayError
 	if errors.As(err, &replayErr) {
@@ -227,7 +227,7 @@ func (l *holdManager) onDialError(req dialRequest, err error) {
 
 // rejectWaitersAsBusy sends the node's BUSY error to the waiting sessions. They would get the same
 // error on a direct connection.
-func (l *holdManager) rejectWaitersAsBusy(req dialRequest) {
+func (l *loop) rejectWaitersAsBusy(req dialRequest) {
 	req.backend.nextDialAt = l.now.Add(minBackoff)
 	l.scheduleScan()
 	waiters := []*session{req.session}
@@ -244,10 +244,10 @@ func (l *holdManager) rejectWaitersAsBusy(req dialRequest) {
 
 // onReplayError closes the clients whose login or state the node refused on a new upstream. A
 // client that only tried to select a database gets the node's error instead.
-func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
+func (l *loop) onReplayError(req dialRequest, replayErr *replayError) {
 	closeClient := func(s *session) {
 		switch {
-		case replayErr.step == "login" && l.placement.onLoginRevoked(s):
+		case replayErr.step == "login" && l.onLoginRevoked(s):
 			return
 		case replayErr.step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
 			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
@@ -271,7 +271,7 @@ func (l *holdManager) onReplayError(req dialRequest, replayErr *replayError) {
 		case replayErr.step != "SELECT":
 			closeClient(s)
 		case s.membership.targetKey != nil && s.pending.currentEntry().kind == command.Select:
-			l.local.refuseSelect(s, replayErr.reply)
+			l.refuseSelect(s, replayErr.reply)
 		default: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
 			s.membership.targetKey = nil
 			s.pinPermanently(command.PinLogin)

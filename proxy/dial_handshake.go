@@ -137,7 +137,7 @@ func (h *handshake) login(req *dialRequest, res *dialResult) error {
 		return h.loginAndCheckRunID(req)
 	}
 	var options []string
-	if req.replica != nil { // other upstreams are named when they get their first client (placement.setLabel)
+	if req.replica != nil { // other upstreams are named when they get their first client (loop.setLabel)
 		options = []string{"SETNAME", "holdfast"}
 	}
 	var err error

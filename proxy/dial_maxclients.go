@@ -32,7 +32,7 @@ const slotReservationTime = time.Second
 
 // onNodeFull handles errNodeFull. A session that needs an exclusive upstream retries later. For a
 // shared upstream, a slot is freed.
-func (l *holdManager) onNodeFull(req dialRequest) {
+func (l *loop) onNodeFull(req dialRequest) {
 	l.scheduleScan()
 	if req.session != nil {
 		req.session.wait.notBefore = l.now.Add(maxBackoff)
@@ -43,7 +43,7 @@ func (l *holdManager) onNodeFull(req dialRequest) {
 	backend.master.slotReservedUntil.Store(l.now.Add(slotReservationTime).UnixNano())
 	if !l.freeNodeSlot(backend) {
 		for _, other := range l.proxy.loops {
-			other.post(func(l *loop) { l.hold.freeNodeSlot(l.backends[backend.master.index]) })
+			other.post(func(l *loop) { l.freeNodeSlot(l.backends[backend.master.index]) })
 		}
 	}
 }
@@ -52,9 +52,9 @@ func (l *holdManager) onNodeFull(req dialRequest) {
 // preference, it closes the spares, the upstream of an idle client, which can get a new one later,
 // or the upstream of a blocked client. As a last resort it closes a client that receives pushes,
 // which would otherwise miss messages without noticing.
-func (l *holdManager) freeNodeSlot(backend *backend) bool {
+func (l *loop) freeNodeSlot(backend *backend) bool {
 	if len(backend.spares.upstreams) > 0 {
-		l.placement.pruneSpares(backend, true)
+		l.pruneSpares(backend, true)
 		return true
 	}
 	var victim *session
@@ -78,7 +78,7 @@ func (l *holdManager) freeNodeSlot(backend *backend) bool {
 	case victim.state.ReceivesPushes():
 		l.closeSession(victim, closeMaxClients)
 	default:
-		l.replies.leaveUpstream(victim)
+		l.leaveUpstream(victim)
 	}
 	return true
 }

@@ -21,7 +21,7 @@ func TestSlowClientDoesNotBlockLastUpstream(t *testing.T) {
 			slow.send(strings.Repeat(encodeCommand("GET k"), 40))
 			eventually(t, "the shared connection to stall", func() (stalled bool) {
 				env.proxy.forEachSession(func(l *loop, s *session) {
-					l.placement.pruneSpares(s.backend, true)
+					l.pruneSpares(s.backend, true)
 					stalled = stalled || s.sharedState() != nil && s.upstream.throttled && s.sharedState().isStalled(l.now)
 				})
 				return stalled

@@ -8,7 +8,7 @@
 // The package maintains these invariants:
 //
 //   - An upstream belongs to one View, and no client command is written to it once that View is
-//     superseded. Client commands reach a master only through upstreamIO.submit, which checks
+//     superseded. Client commands reach a master only through loop.submit, which checks
 //     the View before each write.
 //   - Replies are sent in the order of the requests, including replies that holdfast generates.
 //   - Every accepted command is answered by a node, refused, cut (its client was closed), or
@@ -32,7 +32,7 @@
 //	session_output.go    the reply is written to the client
 //	reply_completion.go  work that was waiting for the reply resumes
 //
-// A failover starts at holdManager.onView in hold.go. upstream_recovery.go resends or fails the
+// A failover starts at loop.onView in hold.go. upstream_recovery.go resends or fails the
 // commands of a lost upstream. hold_attach.go attaches each session to a new upstream, which
 // dial.go and dial_handshake.go open.
 //

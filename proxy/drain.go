@@ -37,7 +37,7 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 	p.forEachSession(func(l *loop, s *session) {
 		if s.closure.drain == drainAwaited {
 			s.closure.drain = drainCloseWhenIdle
-			l.local.sendMovingPush(s, movingPush)
+			l.sendMovingPush(s, movingPush)
 		}
 	})
 	if p.awaitStragglers(deadline) {
@@ -59,7 +59,7 @@ func (p *Proxy) awaitStragglers(deadline time.Time) bool {
 			s.updateDrainState()
 			remaining = remaining || s.delaysDrain()
 			if l.shouldCloseWhenIdle(s) {
-				l.hold.scheduleScan()
+				l.scheduleScan()
 			}
 		})
 		if !remaining || !time.Now().Before(deadline) {
@@ -98,9 +98,9 @@ func (l *loop) shouldCloseWhenIdle(s *session) bool {
 // drain starts the second phase. Each session is closed as soon as it is idle, or at the deadline.
 func (l *loop) drain(deadline time.Time, movingPush []byte) {
 	l.draining, l.drainDeadline = true, deadline
-	l.hold.scheduleScan()
+	l.scheduleScan()
 	for s := range l.allSessions() {
-		l.local.sendMovingPush(s, movingPush)
+		l.sendMovingPush(s, movingPush)
 		l.closeIfIdle(s)
 	}
 	l.unblockClients()

@@ -117,7 +117,7 @@ func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 				<-viewChanged
 				for _, slot := range l.slots {
 					if slot.session != nil {
-						l.requests.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
+						l.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
 					}
 				}
 				close(done)

@@ -200,7 +200,7 @@ func (f *fdAccounting) countAttached(from, to phase) {
 
 // reserveFD reserves a descriptor for a dial. It returns false if the budget for that use is
 // exhausted.
-func (l *holdManager) reserveFD(req dialRequest) bool {
+func (l *loop) reserveFD(req dialRequest) bool {
 	p, b := l.proxy, l.proxy.fds.budget()
 	p.fds.dialing.Add(1)
 	var fits bool
@@ -240,7 +240,7 @@ func (f *fdAccounting) closeSpares(now time.Time) {
 				for _, u := range backend.spares.upstreams {
 					u.idleSince = time.Time{}
 				}
-				l.placement.pruneSpares(backend, false)
+				l.pruneSpares(backend, false)
 			}
 		})
 	}
@@ -248,7 +248,7 @@ func (f *fdAccounting) closeSpares(now time.Time) {
 
 // onFDExhausted handles a dial that got no descriptor. Its clients retry later. If any have waited
 // too long, one of them is closed, which frees a descriptor for the others.
-func (l *holdManager) onFDExhausted(req dialRequest) {
+func (l *loop) onFDExhausted(req dialRequest) {
 	l.scheduleScan()
 	waiters := []*session{req.session}
 	if req.pool != nil {
@@ -273,11 +273,11 @@ func (l *holdManager) onFDExhausted(req dialRequest) {
 		l.rateLimited(logKeyFDLimit, l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		s.wait.pool = nil
-		l.replies.sendLocalReply(s, textMaxClients)
+		l.sendLocalReply(s, textMaxClients)
 		l.cancelWaiting(s)
-		l.requests.discardInput(s) // closing with unread data would reset the connection
+		l.discardInput(s) // closing with unread data would reset the connection
 		l.closeAfterFlush(s, closeMaxClients)
-		l.replies.dropPending(s)
+		l.dropPending(s)
 	}
 }
 

@@ -218,7 +218,7 @@ func clientSamples(l *loop) map[string]clientSample {
 		push(s, pendingEntry{kind: command.Subscribe}, command.Encode("SUBSCRIBE", "a", "b", "c"))
 		s.pending.confirmationsLeft = 2
 	})
-	add("must-succeed", func(s *session) { s.pending = &pendingQueue{}; l.placement.enqueueRequired(s, get) })
+	add("must-succeed", func(s *session) { s.pending = &pendingQueue{}; l.enqueueRequired(s, get) })
 	for name, v := range map[string]accessState{"unknown": accessUnknown, "open": accessOpen, "login": accessNeedsLogin} {
 		add("access/"+name, func(s *session) { s.auth.access = v })
 	}

@@ -248,8 +248,8 @@ func (env *testEnv) checkAndResetCounters(remaining int) {
 				used++
 			}
 		}
-		if err := acct.checkBalance(); err != nil || acct.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.hold.heldBytes != 0 {
-			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, acct.inFlight, used, l.outputBytes, l.hold.heldBytes)
+		if err := acct.checkBalance(); err != nil || acct.inFlight != 0 || used > remaining || l.outputBytes != 0 || l.heldBytes != 0 {
+			env.t.Errorf("balance error: %v; %d commands in flight, %d upstreams in use, %d bytes unread, %d bytes held", err, acct.inFlight, used, l.outputBytes, l.heldBytes)
 		}
 		l.backends[0].counters.resetForTest() // check each input separately
 	})

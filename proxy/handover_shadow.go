@@ -47,8 +47,8 @@ func (l *loop) ensureCaughtUp(s *session) bool {
 	}
 	if s.pending == nil {
 		s.closure.catchUpSent = true
-		l.placement.enqueueInternal(s, cmdPing)
-		l.upstreams.flush(s)
+		l.enqueueInternal(s, cmdPing)
+		l.flush(s)
 	}
 	return false
 }

@@ -206,7 +206,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		l.unregisterFD(u.fd)
 		l.proxy.upstreams.Add(-1)
 	}
-	l.replies.detach(s)
+	l.detach(s)
 	l.unregisterSession(s)
 	l.unregisterFD(s.fd)
 	if tlsRelay != nil {
@@ -399,7 +399,7 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	if len(lis.cfg.Networks) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
 		l.closeSession(s, closeDenied)
 	} else if snap.migrated {
-		l.replies.recoverAndDetach(s)
+		l.recoverAndDetach(s)
 	}
 	if s.phase == phaseClosed {
 		return s
@@ -408,11 +408,11 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: snap.WriteTarget.toView(s.backend.view)}, snap.WriteLocation == wroteOnBoth
 	}
 	if s.phase == phaseIdle && (s.pending != nil || s.state.ReceivesPushes()) {
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	}
-	if l.replies.sendSyntheticReplies(s) {
-		l.hold.resumeWait(s, time.Duration(snap.Waited))
-		l.upstreams.flush(s)
+	if l.sendSyntheticReplies(s) {
+		l.resumeWait(s, time.Duration(snap.Waited))
+		l.flush(s)
 		l.scheduleRead(s)
 	}
 	return s
@@ -426,19 +426,19 @@ func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pend
 	if _, err := l.registerFD(fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(fd)
 		s.pending = pending
-		l.replies.recoverAndDetach(s)
+		l.recoverAndDetach(s)
 		return
 	}
 	backend.counters.add(statUpstreamsOpened, 1)
 	l.proxy.upstreams.Add(1)
 	u.scanner.Scan(u.in) // restore the scanner's position in the partial reply
-	l.hold.attachTo(s, u)
+	l.attachTo(s, u)
 	s.pending, s.lastSend.writeUpstream = pending, u
 	switch v := backend.view; {
 	case !v.Serving():
 		u.setState(upstreamSuspended) // until this process has verified the node
 	case v != u.view:
 		u.setState(upstreamSuspended)
-		l.replies.onUpstreamLost(u, "")
+		l.onUpstreamLost(u, "")
 	}
 }

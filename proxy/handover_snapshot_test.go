@@ -112,7 +112,7 @@ func TestRemovedPasswordDoesNotGrantProxyLogin(t *testing.T) {
 	c.doExpectPrefix("-NOAUTH", "PING")
 	eventually(t, "the client to get an upstream, as it would with many unread replies", func() (attached bool) {
 		env.proxy.forEachSession(func(l *loop, s *session) {
-			l.hold.requestUpstream(s)
+			l.requestUpstream(s)
 			attached = s.upstream != nil
 		})
 		return attached

@@ -14,19 +14,8 @@ import (
 // session's backlog. While any session is waiting, every tick scans for sessions that have waited
 // too long.
 
-// holdManager manages the sessions that wait for a master or an upstream, and dials upstreams for
-// them.
-type holdManager struct {
-	*loop
-	heldBytes      int           // bytes buffered for waiting sessions; limited by hold.max_bytes
-	scanScheduled  bool          // the next tick must scan the sessions
-	sharedDials    []dialRequest // queued dials that are not for one session; started first
-	exclusiveDials []dialRequest // queued dials for exclusive upstreams
-	activeDials    int           // number of running runDial goroutines
-}
-
 // requestUpstream attaches a session to an upstream, or makes it wait for one.
-func (l *holdManager) requestUpstream(s *session) {
+func (l *loop) requestUpstream(s *session) {
 	if s.phase != phaseIdle || s.closure.closing {
 		return
 	}
@@ -40,7 +29,7 @@ func (l *holdManager) requestUpstream(s *session) {
 
 // startWaiting starts the wait timer if the client has something to send. Clients that only receive
 // messages wait without a time limit.
-func (l *holdManager) startWaiting(s *session) {
+func (l *loop) startWaiting(s *session) {
 	if s.wait.since.IsZero() && (s.pending != nil || !s.in.abort.active() && (s.in.mayHaveMore || len(s.in.buf) > 0)) {
 		s.wait.since = l.now
 		l.startStopwatch(s)
@@ -56,7 +45,7 @@ func (l *holdManager) startWaiting(s *session) {
 
 // resumeWait restarts the wait timer of a session, counting the time that it has already waited in
 // another process.
-func (l *holdManager) resumeWait(s *session, waited time.Duration) {
+func (l *loop) resumeWait(s *session, waited time.Duration) {
 	if waited <= 0 {
 		return
 	}
@@ -68,7 +57,7 @@ func (l *holdManager) resumeWait(s *session, waited time.Duration) {
 
 // finishWaiting stops the wait timer. The wait is recorded as a hold if it was caused by a View
 // that was not serving, and not merely by a missing connection.
-func (l *holdManager) finishWaiting(s *session) {
+func (l *loop) finishWaiting(s *session) {
 	if s.wait.since.IsZero() {
 		return
 	}
@@ -82,7 +71,7 @@ func (l *holdManager) finishWaiting(s *session) {
 }
 
 // cancelWaiting stops the wait timer without recording the wait.
-func (l *holdManager) cancelWaiting(s *session) {
+func (l *loop) cancelWaiting(s *session) {
 	if !s.wait.since.IsZero() {
 		l.heldBytes -= s.wait.heldBytes
 		s.wait.since, s.wait.heldBytes = time.Time{}, 0
@@ -92,7 +81,7 @@ func (l *holdManager) cancelWaiting(s *session) {
 
 // cancelWaitingIfNoInput stops the wait timer if no command is left to wait, so that the next one
 // gets the whole hold.max_wait. It is called whenever a client's input has been read.
-func (l *holdManager) cancelWaitingIfNoInput(s *session) {
+func (l *loop) cancelWaitingIfNoInput(s *session) {
 	if !s.wait.since.IsZero() && s.pending == nil && s.readPos.batch == nil && !s.in.mayHaveMore && !s.hasUnsentInput() {
 		l.cancelWaiting(s)
 	}
@@ -100,19 +89,19 @@ func (l *holdManager) cancelWaitingIfNoInput(s *session) {
 
 // backOff delays the next attempt of a session that the node refused. Other sessions are not
 // delayed, because the refusal may be specific to this client.
-func (l *holdManager) backOff(s *session) {
+func (l *loop) backOff(s *session) {
 	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
 	s.wait.attempts++
 }
 
 // scheduleScan schedules a tick that scans the waiting sessions.
-func (l *holdManager) scheduleScan() {
+func (l *loop) scheduleScan() {
 	l.scanScheduled = true
 	l.scheduleTick(tickInterval)
 }
 
 // tick runs the loop's periodic checks and, if a scan is scheduled, visits all waiting sessions.
-func (l *holdManager) tick() {
+func (l *loop) tick() {
 	l.tickScheduled = false
 	if l.draining {
 		l.scheduleScan()
@@ -122,13 +111,13 @@ func (l *holdManager) tick() {
 		}
 	}
 	for _, backend := range l.backends {
-		l.placement.pruneSpares(backend, false)
-		l.replicas.closeIdlePools(backend)
-		l.replies.expireAcks(backend)
+		l.pruneSpares(backend, false)
+		l.closeIdleReplicaPools(backend)
+		l.expireAcks(backend)
 		l.checkAuthProbeStall(backend)
 	}
-	l.upstreams.checkWatched()
-	l.replicas.checkStalled()
+	l.checkWatched()
+	l.checkStalledReplicas()
 	if !l.scanScheduled {
 		return
 	}
@@ -157,13 +146,13 @@ func (l *holdManager) tick() {
 		}
 		switch {
 		case s.phase == phaseWaiting:
-			l.replicas.retryHeld(s)
+			l.retryHeld(s)
 			l.attachOrIdle(s)
 		case s.upstream != nil && s.upstream.state == upstreamClosedByNode:
-			l.replies.closeOrReconnect(s.upstream)
+			l.closeOrReconnect(s.upstream)
 			continue
 		case s.phase == phaseRetryWait && !l.now.Before(s.wait.notBefore):
-			l.replies.resumeAfterRetryDelay(s)
+			l.resumeAfterRetryDelay(s)
 		}
 		if !s.wait.since.IsZero() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) {
 			l.rejectWaiting(s, replyHoldExpired)
@@ -177,7 +166,7 @@ func (l *holdManager) tick() {
 
 // dropDisconnected drops the held commands of a client that has closed its side of the connection.
 // Replies to earlier commands are still delivered if the client can receive them.
-func (l *holdManager) dropDisconnected(s *session) {
+func (l *loop) dropDisconnected(s *session) {
 	if s.out.writeClosed {
 		l.closeSession(s, closeClientGone)
 		return
@@ -187,17 +176,17 @@ func (l *holdManager) dropDisconnected(s *session) {
 
 // discardInputAndClose closes a session after flushing the replies that it already has. None of its
 // remaining commands is executed.
-func (l *holdManager) discardInputAndClose(s *session, reason closeReason) {
+func (l *loop) discardInputAndClose(s *session, reason closeReason) {
 	l.cancelWaiting(s)
-	l.requests.discardInput(s) // closing a socket with unread data resets it and drops unsent output
+	l.discardInput(s) // closing a socket with unread data resets it and drops unsent output
 	l.closeAfterFlush(s, reason)
-	l.replies.dropPending(s)
+	l.dropPending(s)
 }
 
 // writeClosedExpired reports whether a client that can no longer receive replies should be closed:
 // all of its commands have been sent, or sending makes no progress. An exclusive upstream is kept
 // open a little longer, because Redis may skip the remaining commands once it cannot reply.
-func (l *holdManager) writeClosedExpired(s *session) bool {
+func (l *loop) writeClosedExpired(s *session) bool {
 	timeout := l.waitTimeout(s)
 	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.unsent()) == 0) {
 		if timeout = l.proxy.nodeTimeout; s.sharedState() != nil {
@@ -218,7 +207,7 @@ func (lis *listener) maxWait() time.Duration {
 // waitTimeout returns how long a command of the session may wait. The limit is max_wait while there
 // is no master. It is at least sentinel.timeout while the command waits for a connection to a
 // serving master, or for the replies to earlier commands.
-func (l *holdManager) waitTimeout(s *session) time.Duration {
+func (l *loop) waitTimeout(s *session) time.Duration {
 	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.currentFullySent()) {
 		return s.listener.maxWait()
 	}
@@ -227,7 +216,7 @@ func (l *holdManager) waitTimeout(s *session) time.Duration {
 
 // attachOrIdle retries attaching the session, or makes it idle if the command that needed an
 // upstream has expired.
-func (l *holdManager) attachOrIdle(s *session) {
+func (l *loop) attachOrIdle(s *session) {
 	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.ReceivesPushes() {
 		l.tryAttach(s)
 		return
@@ -250,7 +239,7 @@ func (s *session) isWaiting() bool {
 
 // rejectWaiting answers all waiting commands of a session with reply. Later commands start a new
 // wait, unless they belong to the same pipeline (see request_abort.go).
-func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
+func (l *loop) rejectWaiting(s *session, reply syntheticReply) {
 	if s.listener.tunnel {
 		l.closeSession(s, closeTunnelLost)
 		return
@@ -260,7 +249,7 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 		// has certainly not been executed.
 		since := s.wait.since
 		l.cancelWaiting(s) // the wait is recorded below
-		if l.replies.leaveUpstream(s); !s.isWaiting() {
+		if l.leaveUpstream(s); !s.isWaiting() {
 			return
 		}
 		if s.wait.since.IsZero() && !since.IsZero() {
@@ -288,15 +277,15 @@ func (l *holdManager) rejectWaiting(s *session, reply syntheticReply) {
 	if s.phase == phaseRetryWait {
 		s.setPhase(phaseAttached)
 	}
-	if l.replies.sendSyntheticReplies(s) {
-		l.requests.resume(s)
+	if l.sendSyntheticReplies(s) {
+		l.resume(s)
 	}
-	l.requests.updatePipelineAbort(s)
+	l.updatePipelineAbort(s)
 }
 
 // onView applies a new View of a master. priority tracks the sessions that reconnect before all
 // others.
-func (l *holdManager) onView(masterIndex int, v *sentinel.View, priority *priorityReconnect) {
+func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityReconnect) {
 	backend := l.backends[masterIndex]
 	old := backend.view
 	if v.Seq <= old.Seq {
@@ -309,8 +298,8 @@ func (l *holdManager) onView(masterIndex int, v *sentinel.View, priority *priori
 	backend.priority = priority
 	clear(backend.revokedLogins)
 	backend.recordMaster(v, l.now)
-	l.replicas.onView(backend)
-	l.replies.onView(backend)
+	l.applyViewToReplicas(backend)
+	l.applyViewToAcks(backend)
 	l.applyViewToShared(backend, v)
 	l.abortAuthProbe(backend)
 	l.applyViewToSessions(backend, old, v, true)
@@ -343,7 +332,7 @@ func (backend *backend) masterChangedWithin(window time.Duration, now time.Time)
 
 // applyViewToSessions applies a new View to the sessions with reconnect priority if prioritized is
 // true, and to all other sessions otherwise.
-func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
+func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
 	for s := range l.sessionsOf(backend) {
 		if s.hasReconnectPriority() != prioritized {
 			continue
@@ -369,28 +358,28 @@ func (l *holdManager) applyViewToSessions(backend *backend, old, v *sentinel.Vie
 }
 
 // handleStaleUpstream handles an upstream whose View has been superseded.
-func (l *holdManager) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
+func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 	switch {
 	case u.state == upstreamClosedByNode:
-		l.replies.closeOrReconnect(u)
+		l.closeOrReconnect(u)
 	case s.listener.tunnel && !v.Serving():
 		u.setState(upstreamSuspended)
 	case u.resumeIfSameProcess(v):
 		l.finishWaiting(s)
-		l.upstreams.flush(s)
+		l.flush(s)
 		l.scheduleRead(s)
 		if s.pending.hasRetries() && u.isDrainedFor(s) {
-			l.replies.retryRefused(s) // the last reply arrived while the upstream was suspended
+			l.retryRefused(s) // the last reply arrived while the upstream was suspended
 		}
 	case v.Serving() && u.shared != nil, !v.Serving() && s.awaitsReplica():
-		l.replies.leaveUpstream(s)
+		l.leaveUpstream(s)
 	case v.Serving():
 		u.setState(upstreamSuspended)
-		l.replies.onUpstreamLost(u, "")
+		l.onUpstreamLost(u, "")
 	default:
 		u.setState(upstreamSuspended)
 		if u.isDrainedFor(s) {
-			l.replies.leaveUpstream(s)
+			l.leaveUpstream(s)
 		}
 		if l.startWaitingIfSuspended(s); s.hasInterruptedReply() || l.wantsBacklog(s) {
 			l.scheduleScan()
@@ -406,7 +395,7 @@ func (s *session) hasInterruptedReply() bool {
 
 // startWaitingIfSuspended starts the wait timer of a session that keeps its upstream after the View
 // was superseded. The upstream is kept because it resumes if the same process serves again.
-func (l *holdManager) startWaitingIfSuspended(s *session) {
+func (l *loop) startWaitingIfSuspended(s *session) {
 	switch u := s.upstream; {
 	case u == nil || u.usable() || s.listener.tunnel:
 	case u.shared == nil && u.state == upstreamSuspended && !s.pending.currentFullySent():
@@ -440,7 +429,7 @@ func otherProcess(a, b *sentinel.View) bool {
 
 // applyViewToShared applies a new View to the shared upstreams and closes the spares. It runs
 // before the View is applied to the sessions.
-func (l *holdManager) applyViewToShared(backend *backend, v *sentinel.View) {
+func (l *loop) applyViewToShared(backend *backend, v *sentinel.View) {
 	for _, pool := range backend.sharedPools {
 		for _, u := range pool.upstreams {
 			switch {
@@ -450,8 +439,8 @@ func (l *holdManager) applyViewToShared(backend *backend, v *sentinel.View) {
 			default:
 				u.setState(upstreamSuspended)
 			}
-			l.upstreams.scheduleFlush(u)
+			l.scheduleFlush(u)
 		}
 	}
-	l.placement.pruneSpares(backend, true)
+	l.pruneSpares(backend, true)
 }

@@ -12,17 +12,17 @@ import (
 
 // tryAttach attaches a waiting session, or dials an upstream for it. It does nothing if the View is
 // not serving or the session is quiescing, and does not dial during a backoff.
-func (l *holdManager) tryAttach(s *session) {
+func (l *loop) tryAttach(s *session) {
 	backend := s.backend
 	if s.phase != phaseWaiting || s.isQuiescing(l.now) || !l.mayAttach(s) || s.usesSharedPool() && (l.joinSharedPool(s) || !l.pinOrDialShared(s)) {
 		return
 	}
-	if s.listener.shared && s.pending == nil && l.placement.takeSpare(s, sessionKey(s)) {
-		l.upstreams.flush(s) // the label must not wait for a command, which may be incomplete or absent
+	if s.listener.shared && s.pending == nil && l.takeSpare(s, sessionKey(s)) {
+		l.flush(s) // the label must not wait for a command, which may be incomplete or absent
 		l.scheduleRead(s)
 		return
 	}
-	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.placement.leaseIfRevoked(s) {
+	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
 		return
 	}
 	req := dialRequest{session: s, backend: backend, view: backend.view, ctx: backend.ctx, tunnel: s.listener.tunnel}
@@ -45,7 +45,7 @@ func (l *holdManager) tryAttach(s *session) {
 
 // mayAttach reports whether a session may be attached now: the View is serving, the session's
 // backoff has expired, no priority reconnect is ahead of it, and it needs no auth probe.
-func (l *holdManager) mayAttach(s *session) bool {
+func (l *loop) mayAttach(s *session) bool {
 	backend := s.backend
 	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || l.now.Before(s.wait.notBefore) {
 		return false
@@ -54,7 +54,7 @@ func (l *holdManager) mayAttach(s *session) bool {
 }
 
 // joinSharedPool attaches a session to a shared upstream that has room, and reports whether it did.
-func (l *holdManager) joinSharedPool(s *session) bool {
+func (l *loop) joinSharedPool(s *session) bool {
 	pool := s.backend.sharedPools[sharedPoolKey(s)]
 	if pool == nil || s.backend.view != s.backend.master.tracker.View() {
 		return false
@@ -63,8 +63,8 @@ func (l *holdManager) joinSharedPool(s *session) bool {
 	if u == nil || !l.attachTo(s, u) {
 		return false
 	}
-	l.placement.setLabel(s, sharedLabel) // queued after the session's pending commands
-	l.upstreams.flush(s)
+	l.setLabel(s, sharedLabel) // queued after the session's pending commands
+	l.flush(s)
 	if s.in.mayHaveMore || len(s.in.buf) > 0 {
 		l.scheduleRead(s)
 	}
@@ -73,7 +73,7 @@ func (l *holdManager) joinSharedPool(s *session) bool {
 
 // pinOrDialShared pins a session that must log in before it can use a shared upstream, and returns
 // true. Otherwise it dials a shared upstream and returns false.
-func (l *holdManager) pinOrDialShared(s *session) bool {
+func (l *loop) pinOrDialShared(s *session) bool {
 	if s.auth.access == accessNeedsLogin && s.isAnonymous() {
 		s.setPin(command.PinLogin)
 		return true
@@ -86,7 +86,7 @@ func (l *holdManager) pinOrDialShared(s *session) bool {
 
 // dialShared queues a session on its shared pool, and adds an upstream to the pool if there is room
 // for one.
-func (l *holdManager) dialShared(s *session) {
+func (l *loop) dialShared(s *session) {
 	backend := s.backend
 	pool := backend.sharedPoolFor(sharedPoolKey(s))
 	pool.addWaiter(s)
@@ -102,7 +102,7 @@ func (l *holdManager) dialShared(s *session) {
 			return
 		}
 	}
-	if l.placement.leaseIfRevoked(s) {
+	if l.leaseIfRevoked(s) {
 		return
 	}
 	req := dialRequest{pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
@@ -114,7 +114,7 @@ func (l *holdManager) dialShared(s *session) {
 // attachTo attaches a session to an upstream. Every attachment goes through this function. If the
 // session has state beyond its pool key and client names, all of that state must have been replayed
 // on the upstream. Otherwise attachTo does nothing and returns false.
-func (l *holdManager) attachTo(s *session, u *upstream) bool {
+func (l *loop) attachTo(s *session, u *upstream) bool {
 	switch {
 	case s.hasPlainState():
 		u.stateVersion = s.state.Version() // no state to replay
@@ -132,7 +132,7 @@ func (l *holdManager) attachTo(s *session, u *upstream) bool {
 		s.pending.rewind()
 		s.stopwatch.sentAt = 0
 		if u.shared != nil {
-			l.placement.restoreLabels(s)
+			l.restoreLabels(s)
 		}
 		if s.pending.hasWrite(s.backend.master) {
 			s.lastSend.recordWrite(u)
@@ -142,7 +142,7 @@ func (l *holdManager) attachTo(s *session, u *upstream) bool {
 }
 
 // onSharedDialed handles the result of a dial for a shared pool or for the auth probe.
-func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
+func (l *loop) onSharedDialed(req dialRequest, res dialResult) {
 	backend, pool, isAuthProbe := req.backend, req.pool, req.pool == &req.backend.authProbe.sharedPool
 	pool.dialing = false
 	defer backend.removePoolIfEmpty(pool)
@@ -164,7 +164,7 @@ func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
 	case isAuthProbe:
 		l.completeAuthProbe(u, res.loginRequired)
 	case res.loginRequired:
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 		l.requireLoginOfWaiters(pool)
 	default:
 		l.addToSharedPool(pool, u)
@@ -172,7 +172,7 @@ func (l *holdManager) onSharedDialed(req dialRequest, res dialResult) {
 }
 
 // addToSharedPool makes an upstream available to all sessions of the pool.
-func (l *holdManager) addToSharedPool(pool *sharedPool, u *upstream) {
+func (l *loop) addToSharedPool(pool *sharedPool, u *upstream) {
 	u.session, u.shared = nil, &sharedState{pool: pool}
 	pool.upstreams = append(pool.upstreams, u)
 	l.proxy.sharedUpstreams.Add(1)
@@ -180,12 +180,12 @@ func (l *holdManager) addToSharedPool(pool *sharedPool, u *upstream) {
 		u.backend.usersWithoutTable[pool.key.user] = true
 	}
 	l.retryWaiters(pool)
-	l.upstreams.scheduleFlush(u) // retires it if the waiting sessions are gone
+	l.scheduleFlush(u) // retires it if the waiting sessions are gone
 }
 
 // retryWaiters retries attaching the pool's waiting sessions, in order. In the script lane it stops
 // at the first session that gets no upstream.
-func (l *holdManager) retryWaiters(pool *sharedPool) {
+func (l *loop) retryWaiters(pool *sharedPool) {
 	waiters := pool.waiters
 	pool.waiters = nil
 	for i, s := range waiters {
@@ -202,12 +202,12 @@ func (l *holdManager) retryWaiters(pool *sharedPool) {
 
 // requireLoginOfWaiters handles anonymous sessions that are waiting for an upstream when the node
 // starts to require a login. They must log in first.
-func (l *holdManager) requireLoginOfWaiters(pool *sharedPool) {
+func (l *loop) requireLoginOfWaiters(pool *sharedPool) {
 	waiters := pool.waiters
 	pool.waiters = nil
 	for _, s := range waiters {
 		if s.wait.pool == pool && s.phase == phaseWaiting {
-			if s.wait.pool = nil; s.auth.access != accessOpen || !l.placement.onLoginRevoked(s) {
+			if s.wait.pool = nil; s.auth.access != accessOpen || !l.onLoginRevoked(s) {
 				l.resumeAfterAuthProbe(s, true)
 			}
 		}
@@ -216,7 +216,7 @@ func (l *holdManager) requireLoginOfWaiters(pool *sharedPool) {
 
 // onExclusiveDialed handles the result of a dial for one session. The connection is closed if the
 // session no longer needs it.
-func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
+func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
 	s := req.session
 	if !req.stillWanted() {
 		if res.fd >= 0 {
@@ -233,7 +233,7 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 		l.tryAttach(s)
 	case req.backend.master.hasReservedSlot(l.now):
 		sys.Close(res.fd) // leave the slot to a shared upstream
-	case res.loginRequired && s.auth.access == accessOpen && l.placement.onLoginRevoked(s):
+	case res.loginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
 		sys.Close(res.fd)
 	default:
 		l.attachExclusive(req, res)
@@ -241,39 +241,39 @@ func (l *holdManager) onExclusiveDialed(req dialRequest, res dialResult) {
 }
 
 // attachExclusive attaches a session to the upstream that was dialed for it.
-func (l *holdManager) attachExclusive(req dialRequest, res dialResult) {
+func (l *loop) attachExclusive(req dialRequest, res dialResult) {
 	s := req.session
 	u := &upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
 	if !l.registerUpstream(req, u) {
 		return
 	}
 	if req.stateVersion != s.state.Version() || !l.attachTo(s, u) { // the session's state changed during the dial
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 		l.tryAttach(s)
 		return
 	}
 	if s.isAnonymous() && !s.listener.tunnel {
 		s.setLoginRequired(res.loginRequired)
 	}
-	if s.state.TakeInvalidation() && !l.replies.send(s, []byte(pushInvalidateAll)) {
+	if s.state.TakeInvalidation() && !l.send(s, []byte(pushInvalidateAll)) {
 		return
 	}
 	if len(res.messages) > 0 {
-		l.upstreams.handleReplies(u, append(l.buf[:0], res.messages...), 0)
+		l.handleReplies(u, append(l.buf[:0], res.messages...), 0)
 	}
 	if s.upstream == u {
-		l.upstreams.flush(s)
+		l.flush(s)
 	}
 	if s.upstream == u && len(s.in.buf) == 0 && !s.in.mayHaveMore {
-		l.placement.returnToShared(s) // the command that needed it has expired
+		l.returnToShared(s) // the command that needed it has expired
 	}
 	if s.upstream == u {
-		l.upstreams.scheduleUpstreamRead(u)
+		l.scheduleUpstreamRead(u)
 	}
 }
 
 // registerUpstream adds a newly dialed upstream to the loop, and reports whether it succeeded.
-func (l *holdManager) registerUpstream(req dialRequest, u *upstream) bool {
+func (l *loop) registerUpstream(req dialRequest, u *upstream) bool {
 	if _, err := l.registerFD(u.fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(u.fd)
 		l.onDialError(req, err)

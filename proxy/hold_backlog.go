@@ -61,7 +61,7 @@ func (s *session) hasHeldInput() bool {
 }
 
 // readClient is like readFrom, but reads the client's backlog before its socket.
-func (l *holdManager) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
+func (l *loop) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
 	if s.in.backlog.size > 0 {
 		n = s.in.backlog.read(buf)
 		l.heldBytes -= n
@@ -86,7 +86,7 @@ func (s *session) cannotBeServed() bool {
 
 // wantsBacklog reports whether the client cannot be served now and its input should be read into
 // its backlog.
-func (l *holdManager) wantsBacklog(s *session) bool {
+func (l *loop) wantsBacklog(s *session) bool {
 	if s.phase == phaseClosed || !s.cannotBeServed() {
 		return false
 	}
@@ -96,7 +96,7 @@ func (l *holdManager) wantsBacklog(s *session) bool {
 // fillBacklog reads one buffer into the backlog, if wantsBacklog is true. Above hold.max_bytes it
 // reads nothing, and the next tick frees space. It overwrites loop.buf, so it must not be called
 // while replies are being handled.
-func (l *holdManager) fillBacklog(s *session) {
+func (l *loop) fillBacklog(s *session) {
 	if !l.wantsBacklog(s) {
 		return
 	}
@@ -141,7 +141,7 @@ func (in *clientInput) skipDiscarded(chunk []byte) []byte {
 }
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.
-func (l *holdManager) dropBacklog(s *session) {
+func (l *loop) dropBacklog(s *session) {
 	l.heldBytes -= s.in.backlog.size
 	s.in.backlog = backlog{}
 }
@@ -149,13 +149,13 @@ func (l *holdManager) dropBacklog(s *session) {
 // enforceHoldLimit refuses the commands of the sessions with the most held bytes, until the total
 // is within hold.max_bytes. A refused backlog is freed over the next rounds, as its commands are
 // answered.
-func (l *holdManager) enforceHoldLimit() {
+func (l *loop) enforceHoldLimit() {
 	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.size }
 	var candidates []*session
 	excess := l.heldBytes - l.proxy.maxHeldBytes
 	for s := range l.allSessions() {
 		switch {
-		case s.in.abort.active() && l.requests.canRead(s), s.wait.since.IsZero() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
+		case s.in.abort.active() && l.canRead(s), s.wait.since.IsZero() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
 			excess -= s.in.backlog.size
 		case heldBytes(s) > 0:
 			candidates = append(candidates, s)

@@ -110,8 +110,8 @@ func TestBacklogRunsInOrder(t *testing.T) {
 	}
 	c.expect(ok, integer(len(large)))
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		if l.hold.heldBytes != 0 {
-			t.Errorf("%d bytes still count as held", l.hold.heldBytes)
+		if l.heldBytes != 0 {
+			t.Errorf("%d bytes still count as held", l.heldBytes)
 		}
 	})
 }

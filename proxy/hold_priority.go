@@ -49,21 +49,21 @@ func (s *session) hasReconnectPriority() bool {
 
 // priorityReconnectDone records that one prioritized session was attached or refused, or that one
 // loop has added all of its sessions. The last call resumes the other clients in all loops.
-func (l *holdManager) priorityReconnectDone(pr *priorityReconnect, m *master) {
+func (l *loop) priorityReconnectDone(pr *priorityReconnect, m *master) {
 	if pr.remaining.Add(-1) != 0 {
 		return
 	}
 	for _, other := range l.proxy.loops {
 		other.post(func(l *loop) {
 			if backend := l.backends[m.index]; backend.priority == pr {
-				l.hold.tryAttachAll(backend)
+				l.tryAttachAll(backend)
 			}
 		})
 	}
 }
 
 // tryAttachAll calls tryAttach for all of the backend's waiting sessions.
-func (l *holdManager) tryAttachAll(backend *backend) {
+func (l *loop) tryAttachAll(backend *backend) {
 	for s := range l.sessionsOf(backend) {
 		if s.phase == phaseWaiting {
 			l.tryAttach(s)

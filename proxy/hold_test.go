@@ -68,7 +68,7 @@ func TestDialsToHungMasterAreAbandoned(t *testing.T) {
 
 func (env *testEnv) activeDials() (n int) {
 	for _, l := range env.proxy.loops {
-		env.runOnLoop(l, func(l *loop) { n += l.hold.activeDials })
+		env.runOnLoop(l, func(l *loop) { n += l.activeDials })
 	}
 	return n
 }
@@ -193,7 +193,7 @@ func TestTickIsNotLost(t *testing.T) {
 	c.send(encodeCommand("SET k 1"))
 	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		l.hold.scheduleScan()
+		l.scheduleScan()
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))
 		l.wake() // simulate the timer

@@ -145,7 +145,7 @@ func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
 	c.send(encodePipeline("MULTI"))
 	env.awaitCommand(a, "HELLO")
 	for range 3 { // ticks check for expired holds
-		env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.hold.tick() })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.tick() })
 	}
 	close(gate)
 	c.expect(ok)

@@ -119,9 +119,9 @@ func (s *session) beginsWithProxyHeader(chunk []byte) bool {
 }
 
 // rejectProxyHeader closes a client that has sent a PROXY header where a command was expected.
-func (l *requestHandler) rejectProxyHeader(s *session) {
+func (l *loop) rejectProxyHeader(s *session) {
 	s.listener.recordBadHeader(s.endpoints().Peer, reasonUnexpectedHeader)
-	if l.replies.sendLocalReply(s, proxyheader.TextUnexpected) {
+	if l.sendLocalReply(s, proxyheader.TextUnexpected) {
 		l.closeAfterFlush(s, closeDenied)
 	}
 }

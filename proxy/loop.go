@@ -31,30 +31,38 @@ const (
 
 // loop is an event loop. It owns its sessions and upstreams: only the goroutine that calls run may
 // access them. Other goroutines use post to run a function in the loop.
-//
-// The work is divided among the components in the first group of fields. Each has state that the
-// others do not modify.
 type loop struct {
-	requests  requestHandler // parses and accepts client commands
-	local     localHandler   // answers or rewrites commands locally
-	placement placement      // chooses a shared or an exclusive upstream for each session
-	hold      holdManager    // holds sessions and dials upstreams
-	upstreams upstreamIO     // reads from and writes to nodes
-	replicas  replicaRouter  // sends read-only commands to replicas
-	replies   replyHandler   // processes replies and writes them to clients
-
 	proxy    *Proxy
 	log      zerolog.Logger
 	poller   *sys.Poller
-	wakeFD   int      // an eventfd that wakes the loop
-	slots    []fdSlot // indexed by file descriptor
-	buf      []byte
+	wakeFD   int        // an eventfd that wakes the loop
+	slots    []fdSlot   // indexed by file descriptor
+	buf      []byte     // for one read
+	writeBuf []byte     // for one write to a shared upstream
 	now      time.Time  // when the current round began
 	backends []*backend // by master index
 
 	ready   []*session // sessions to read in the next round, even without an event
 	buffers bufferPool
 
+	readQueue  []*upstream // shared upstreams that may have more to read
+	flushQueue []*upstream // shared upstreams to be written, or retired, at the end of this round
+	watched    []*upstream // checked for stalls, because they expect replies or recently did
+
+	activeReplicas    []*replicaConn // with batches in flight
+	replicaFlushQueue []*replicaConn // to be written at the end of this round
+	replicaReadQueue  []*replicaConn // may have more to read
+	freeBatches       []*readBatch   // finished, for reuse
+
+	sharedDials    []dialRequest // queued dials that are not for one session; started first
+	exclusiveDials []dialRequest // queued dials for exclusive upstreams
+	activeDials    int           // number of running runDial goroutines
+
+	fastAccepted int // commands accepted by acceptFastPath whose bytes commitFastPath has not stored yet
+	fastAnswered int // commands completed by completeFastPath that countFastPath has not counted yet
+
+	scanScheduled bool   // the next tick must scan the sessions
+	heldBytes     int    // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        []byte // buffer for TLS records; nil until needed
 	retainedBytes int    // bytes of incomplete commands and of connection state
 	outputBytes   int    // bytes of replies buffered for clients
@@ -133,15 +141,13 @@ func newLoop(p *Proxy) (*loop, error) {
 		poller.Close()
 		return nil, err
 	}
-	l := &loop{proxy: p, log: p.log, poller: poller, wakeFD: wakeFD, buf: make([]byte, readBufferSize)}
-	l.requests.loop, l.local.loop, l.placement.loop, l.hold.loop, l.replies.loop, l.replicas.loop = l, l, l, l, l, l
-	l.upstreams = upstreamIO{loop: l, out: make([]byte, 0, writeBufferSize)}
+	l := &loop{proxy: p, log: p.log, poller: poller, wakeFD: wakeFD, buf: make([]byte, readBufferSize), writeBuf: make([]byte, 0, writeBufferSize)}
 	for _, m := range p.masters {
 		ctx, cancel := context.WithCancel(context.Background())
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
 			usersWithoutTable: map[string]bool{}, priority: &priorityReconnect{}}
 		backend.recordMaster(backend.view, time.Time{})
-		l.replicas.onView(backend)
+		l.applyViewToReplicas(backend)
 		l.backends = append(l.backends, backend)
 	}
 	for _, lis := range p.listeners {
@@ -191,19 +197,19 @@ func (l *loop) scheduleTick(d time.Duration) {
 // posted tasks, deferred reads, the tick if it is due, and the writes queued during the round.
 func (l *loop) run() {
 	defer l.shutdown()
-	for !l.draining || l.numSessions+l.numRelays > 0 || l.hold.activeDials > 0 {
-		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.upstreams.readQueue) == 0 && len(l.replicas.readQueue) == 0))
-		if len(l.upstreams.flushQueue)+len(l.replicas.flushQueue) > 0 {
+	for !l.draining || l.numSessions+l.numRelays > 0 || l.activeDials > 0 {
+		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.readQueue) == 0 && len(l.replicaReadQueue) == 0))
+		if len(l.flushQueue)+len(l.replicaFlushQueue) > 0 {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
 		if l.tickScheduled && !l.now.Before(l.nextTickAt) {
-			l.hold.tick()
-			l.upstreams.enforceMemoryLimits()
+			l.tick()
+			l.enforceMemoryLimits()
 		}
-		l.replies.sendAckRequests()
-		l.upstreams.flushQueued()
-		l.replicas.flush()
+		l.sendAckRequests()
+		l.flushQueued()
+		l.flushReplicas()
 		if l.proxy.afterRound != nil {
 			l.proxy.afterRound(l)
 		}
@@ -218,7 +224,7 @@ func (l *loop) handleEvents(events []sys.Event) {
 		for i := range events {
 			if fd := int(events[i].Fd); (fd != l.wakeFD && l.slots[fd].upstream != nil) == upstreamPass {
 				l.dispatch(fd, uint32(events[i].Pad), events[i].Events)
-				l.upstreams.enforceMemoryLimits()
+				l.enforceMemoryLimits()
 			}
 		}
 	}
@@ -232,15 +238,15 @@ func (l *loop) resumeDeferred() {
 		l.ready = nil
 		for _, s := range batch {
 			s.in.scheduled = false
-			l.requests.resume(s)
-			l.upstreams.enforceMemoryLimits()
+			l.resume(s)
+			l.enforceMemoryLimits()
 		}
 		if l.ready == nil {
 			l.ready = batch[:0]
 		}
 	}
-	l.upstreams.readQueued()
-	l.replicas.readQueued()
+	l.readQueued()
+	l.readQueuedReplicas()
 }
 
 // dispatch passes an event to the owner of its descriptor.
@@ -257,9 +263,9 @@ func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 	}
 	switch {
 	case slot.session != nil:
-		l.requests.onClientEvent(slot.session, ev)
+		l.onClientEvent(slot.session, ev)
 	case slot.upstream != nil:
-		l.upstreams.onUpstreamEvent(slot.upstream, ev)
+		l.onUpstreamEvent(slot.upstream, ev)
 	case slot.relay != nil:
 		l.onRelayEvent(slot.relay, fd, ev)
 	}
@@ -295,7 +301,7 @@ func (l *loop) shutdown() {
 			if u.shared != nil {
 				l.proxy.sharedUpstreams.Add(-1)
 			}
-			l.upstreams.closeUpstream(u)
+			l.closeUpstream(u)
 		}
 	}
 	l.poller.Close()

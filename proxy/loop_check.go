@@ -63,15 +63,15 @@ func (l *loop) checkBackend(backend *backend) error {
 // checkWorkQueues checks that queued work will be done. The entries are checked with their owners.
 func (l *loop) checkWorkQueues() error {
 	switch {
-	case l.hold.scanScheduled && !l.ticksSoon():
+	case l.scanScheduled && !l.ticksSoon():
 		return errors.New("wake-up: a scan is scheduled, but no tick is due within the tick interval")
-	case len(l.upstreams.watched)+len(l.replicas.active) > 0 && !l.tickScheduled:
+	case len(l.watched)+len(l.activeReplicas) > 0 && !l.tickScheduled:
 		return errors.New("wake-up: connections are watched for stalls, but no tick is scheduled")
-	case l.hold.activeDials < 0 || l.hold.activeDials > maxConcurrentDials:
-		return fmt.Errorf("dials: %d are counted as active", l.hold.activeDials)
-	case len(l.hold.sharedDials)+len(l.hold.exclusiveDials) > 0 && l.hold.activeDials < maxConcurrentDials:
+	case l.activeDials < 0 || l.activeDials > maxConcurrentDials:
+		return fmt.Errorf("dials: %d are counted as active", l.activeDials)
+	case len(l.sharedDials)+len(l.exclusiveDials) > 0 && l.activeDials < maxConcurrentDials:
 		return errors.New("dials: one is queued although it could start")
-	case l.requests.fastPathCount != 0 || l.upstreams.fastPathCount != 0:
+	case l.fastAccepted != 0 || l.fastAnswered != 0:
 		return errors.New("counters: commands of the fast path were not counted in their round")
 	}
 	return nil
@@ -97,8 +97,8 @@ func (l *loop) checkLoopCounters() error {
 	switch {
 	case l.numSessions != sessions:
 		return counterError("sessions", l.numSessions, sessions)
-	case l.hold.heldBytes != held:
-		return counterError("held bytes", l.hold.heldBytes, held)
+	case l.heldBytes != held:
+		return counterError("held bytes", l.heldBytes, held)
 	case l.outputBytes != output:
 		return counterError("output bytes", l.outputBytes, output)
 	case l.retainedBytes != retained:

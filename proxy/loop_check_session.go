@@ -61,7 +61,7 @@ func (l *loop) checkPhase(s *session) error {
 		return errors.New("phase: exactly the attached sessions must have an upstream")
 	case s.closure.closing && s.phase != phaseIdle:
 		return errors.New("phase: a closing session has an upstream or waits for one")
-	case s.phase == phaseDialing && l.hold.activeDials == 0:
+	case s.phase == phaseDialing && l.activeDials == 0:
 		return errors.New("phase: the session is dialing, but no dial is in progress")
 	case u == nil:
 	case !l.ownsUpstream(u) || u.backend != s.backend:
@@ -167,7 +167,7 @@ func (l *loop) checkPoolKey(s *session) error {
 func (l *loop) checkWait(s *session) error {
 	probe := &s.backend.authProbe
 	switch timed := !s.wait.since.IsZero(); {
-	case s.isWaiting() && !(l.hold.scanScheduled && l.ticksSoon()):
+	case s.isWaiting() && !(l.scanScheduled && l.ticksSoon()):
 		return errors.New("deadline: the session waits, but no scan is due within the tick interval")
 	case timed && !s.isWaiting() && s.readPos.batch == nil && !s.closure.closing:
 		return errors.New("deadline: the wait timer runs, but the scan skips the session")

@@ -57,7 +57,7 @@ func expectCorruptionReported(t *testing.T, l *loop, idle, busy *session) {
 		{"wake-up: the session has unprocessed input", func() func() { return swap(&idle.in.mayHaveMore, true) }},
 		{"wake-up: the shared upstream may have unread replies", func() func() { return swap(&u.readPending, true) }},
 		{"wake-up: connections are watched", func() func() {
-			restoreScan, restoreTick := swap(&l.hold.scanScheduled, false), swap(&l.tickScheduled, false)
+			restoreScan, restoreTick := swap(&l.scanScheduled, false), swap(&l.tickScheduled, false)
 			return func() { restoreScan(); restoreTick() }
 		}},
 		{"queues: the session is 0 times in the ready list", func() func() { return swap(&idle.in.scheduled, true) }},
@@ -69,7 +69,7 @@ func expectCorruptionReported(t *testing.T, l *loop, idle, busy *session) {
 		{"superseded View:", func() func() { return swap(&u.view, &sentinel.View{}) }},
 		{"descriptors:", func() func() { return swap(&idle.fd, busy.fd) }},
 		{"counters: output bytes", func() func() { return swap(&l.outputBytes, 1) }},
-		{"counters: held bytes", func() func() { return swap(&l.hold.heldBytes, 1) }},
+		{"counters: held bytes", func() func() { return swap(&l.heldBytes, 1) }},
 		{"counters: commands in flight", func() func() {
 			busy.backend.counters.add(statAnswered, 1)
 			return func() { busy.backend.counters.add(statAnswered, -1) }

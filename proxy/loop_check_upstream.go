@@ -28,7 +28,7 @@ func (l *loop) checkUpstream(fd int, u *upstream) error {
 	if err := u.checkView(); err != nil {
 		return err
 	}
-	if n := occurrences(l.upstreams.watched, u); n != oneIf(u.watched) {
+	if n := occurrences(l.watched, u); n != oneIf(u.watched) {
 		return fmt.Errorf("queues: the upstream is %d times in the watch list, and watched is %t", n, u.watched)
 	}
 	switch {
@@ -82,7 +82,7 @@ func (l *loop) checkShared(u *upstream) error {
 		return errors.New("membership: the shared upstream is not listed exactly once in a pool of its backend")
 	case sh.orderCheckOwner != nil && sh.orderCheckOwner.upstream != u:
 		return errors.New("reply order: the session that carries the order check has left")
-	case sh.flushScheduled != slices.Contains(l.upstreams.flushQueue, u):
+	case sh.flushScheduled != slices.Contains(l.flushQueue, u):
 		return errors.New("queues: flushScheduled disagrees with the flush queue")
 	}
 	return l.checkSharedWakeUp(u)
@@ -94,7 +94,7 @@ func (l *loop) checkSharedWakeUp(u *upstream) error {
 	slow := sh.slowClient
 	awaitsClient := u.throttled && slow != nil && slow.upstream == u && (len(slow.out.buf) > 0 || slow.in.scheduled)
 	switch {
-	case u.readPending && u.state < upstreamClosedByNode && !awaitsClient && !slices.Contains(l.upstreams.readQueue, u):
+	case u.readPending && u.state < upstreamClosedByNode && !awaitsClient && !slices.Contains(l.readQueue, u):
 		return errors.New("wake-up: the shared upstream may have unread replies, but is neither queued nor throttled for a slow client")
 	case sh.flushScheduled:
 	case u.usable() && !u.writeBlocked && len(sh.writers)+len(sh.orphanedBytes) > 0:
@@ -108,7 +108,7 @@ func (l *loop) checkSharedWakeUp(u *upstream) error {
 // checkPools checks that the upstreams listed by a backend are open and used as listed.
 func (l *loop) checkPools(backend *backend) error {
 	for _, pool := range backend.sharedPools {
-		if pool.dialing && l.hold.activeDials == 0 {
+		if pool.dialing && l.activeDials == 0 {
 			return errors.New("dials: a shared pool is marked as dialing, but no dial is in progress")
 		}
 		for _, u := range pool.upstreams {
@@ -123,7 +123,7 @@ func (l *loop) checkPools(backend *backend) error {
 		}
 	}
 	switch probe := &backend.authProbe; {
-	case probe.dialing && l.hold.activeDials == 0:
+	case probe.dialing && l.activeDials == 0:
 		return errors.New("dials: the auth probe is marked as dialing, but no dial is in progress")
 	case probe.upstream != nil && !l.ownsUpstream(probe.upstream):
 		return errors.New("descriptors: the auth probe waits for a closed upstream")
@@ -143,7 +143,7 @@ func (l *loop) checkAckTracker(acks *ackTracker) error {
 		return errors.New("deadline: writes await acknowledgement, but no tick is due within the tick interval")
 	case acks.requestInFlight() && cc == nil:
 		return errors.New("acknowledgement: a request is in flight without a control connection")
-	case cc != nil && (cc.upstream == nil && l.hold.activeDials == 0 || cc.upstream != nil && !l.ownsUpstream(cc.upstream)):
+	case cc != nil && (cc.upstream == nil && l.activeDials == 0 || cc.upstream != nil && !l.ownsUpstream(cc.upstream)):
 		return errors.New("acknowledgement: the control connection is neither open nor being dialed")
 	}
 	return nil
@@ -162,7 +162,7 @@ func (l *loop) checkReplicaConn(u *upstream) error {
 		}
 	}
 	switch {
-	case occurrences(l.replicas.active, r) != oneIf(r.active) || occurrences(l.replicas.flushQueue, r) != oneIf(r.flushScheduled):
+	case occurrences(l.activeReplicas, r) != oneIf(r.active) || occurrences(l.replicaFlushQueue, r) != oneIf(r.flushScheduled):
 		return errors.New("queues: the flags of a replica connection disagree with the router's lists")
 	case !r.isIdle() && !r.active:
 		return errors.New("wake-up: a replica connection expects replies, but is not watched for stalls")

@@ -45,12 +45,12 @@ func (p *Proxy) maxClientOutput() int { return outputBufferFactor*p.clientBuffer
 
 // isSlowClient reports whether a client reads its replies too slowly. Once half of the limit for
 // all clients is used, any unread reply makes a client slow.
-func (l *upstreamIO) isSlowClient(s *session) bool {
+func (l *loop) isSlowClient(s *session) bool {
 	return len(s.out.buf) > l.proxy.clientBuffer || len(s.out.buf) > 0 && l.outputBytes > l.proxy.maxOutputBytes/2
 }
 
 // pinIfSlow records a slow client of a shared upstream and pins its next commands.
-func (l *upstreamIO) pinIfSlow(u *upstream, s *session) {
+func (l *loop) pinIfSlow(u *upstream, s *session) {
 	if l.isSlowClient(s) {
 		u.shared.slowClient = s
 		s.pin.pinTemporarily(command.PinLarge)
@@ -61,7 +61,7 @@ func (l *upstreamIO) pinIfSlow(u *upstream, s *session) {
 // Redis sees the same back pressure as on a direct connection. Reading continues if other clients
 // are queued behind the slow one. It also continues if the node has closed its side: little is left
 // to read then, and a client that only sends would not notice the close.
-func (l *upstreamIO) shouldThrottle(u *upstream) bool {
+func (l *loop) shouldThrottle(u *upstream) bool {
 	switch {
 	case u.nodeClosed:
 		return false
@@ -77,7 +77,7 @@ func (l *upstreamIO) shouldThrottle(u *upstream) bool {
 
 // enforceMemoryLimits closes clients until the loop is within its limits. It is called between
 // events, when no session is being handled.
-func (l *upstreamIO) enforceMemoryLimits() {
+func (l *loop) enforceMemoryLimits() {
 	for l.outputBytes > l.proxy.maxOutputBytes {
 		l.closeSession(l.mostBufferedSession(), closeSlowClient)
 	}
@@ -87,6 +87,6 @@ func (l *upstreamIO) enforceMemoryLimits() {
 }
 
 // mostBufferedSession returns the session with the most buffered output.
-func (l *upstreamIO) mostBufferedSession() *session {
+func (l *loop) mostBufferedSession() *session {
 	return l.maxSessionBy(func(s *session) int { return s.out.size() })
 }

@@ -22,7 +22,7 @@ type revokedLogin struct {
 // onLoginRevoked records that the node has refused the session's login on a new connection, and
 // looks for an existing connection with that login. It returns false if there is none that the
 // session could lease.
-func (l *placement) onLoginRevoked(s *session) bool {
+func (l *loop) onLoginRevoked(s *session) bool {
 	if s.phase != phaseWaiting || !s.listener.shared {
 		return false
 	}
@@ -39,7 +39,7 @@ func (l *placement) onLoginRevoked(s *session) bool {
 
 // leaseIfRevoked is like onLoginRevoked for a session whose login was refused so recently that
 // dialing again is pointless.
-func (l *placement) leaseIfRevoked(s *session) bool {
+func (l *loop) leaseIfRevoked(s *session) bool {
 	if len(s.backend.revokedLogins) == 0 || !s.listener.shared {
 		return false
 	}
@@ -49,7 +49,7 @@ func (l *placement) leaseIfRevoked(s *session) bool {
 
 // requestLease leases the session a connection with its login, now or as soon as one is free. It
 // returns false if that is impossible.
-func (l *placement) requestLease(s *session, revoked *revokedLogin) bool {
+func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 	if !s.hasPlainState() {
 		return false
 	}
@@ -66,8 +66,8 @@ func (l *placement) requestLease(s *session, revoked *revokedLogin) bool {
 			}
 			if revoked.waiter == nil || revoked.waiter.phase != phaseWaiting {
 				revoked.waiter, u.shared.leaseFor = s, revoked
-				l.upstreams.scheduleFlush(u)
-				l.upstreams.scheduleUpstreamRead(u) // it may be throttled
+				l.scheduleFlush(u)
+				l.scheduleUpstreamRead(u) // it may be throttled
 			}
 			return true
 		}
@@ -90,13 +90,13 @@ func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
 
 // lease gives a session exclusive use of a connection with its login. The session's state is
 // replayed on the connection ahead of the session's own commands.
-func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
+func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 	s.membership.targetKey = nil
 	if s.pin.reason == command.PinNone {
 		s.setPin(command.PinLogin)
 	}
 	k, pending := sessionKey(s), s.pending
-	l.hold.attachTo(s, u)
+	l.attachTo(s, u)
 	u.revokedLogin, u.irreplaceable = revoked, true
 	revoked.leased++
 	s.pending = nil
@@ -115,19 +115,19 @@ func (l *placement) lease(u *upstream, s *session, revoked *revokedLogin) {
 		s.pending.appendAll(pending)
 		l.buffers.putPending(pending)
 	}
-	l.upstreams.flush(s)
+	l.flush(s)
 	l.scheduleRead(s)
 }
 
 // enqueueRequired is like enqueueInternal for a command without which the connection is useless. If
 // the node refuses it, the session leaves the upstream.
-func (l *placement) enqueueRequired(s *session, cmd []byte) {
+func (l *loop) enqueueRequired(s *session, cmd []byte) {
 	l.enqueueInternal(s, cmd)
 	s.pending.last().arg = argMustSucceed
 }
 
 // leaseWhenIdle leases a shared upstream to the waiter once no session has pending commands on it.
-func (l *placement) leaseWhenIdle(u *upstream) {
+func (l *loop) leaseWhenIdle(u *upstream) {
 	sh := u.shared
 	revoked := sh.leaseFor
 	s := revoked.waiter
@@ -137,14 +137,14 @@ func (l *placement) leaseWhenIdle(u *upstream) {
 	}
 	u.forEachMember(func(member *session) {
 		if member.pending == nil {
-			if l.replies.detach(member); member.in.mayHaveMore || len(member.in.buf) > 0 {
+			if l.detach(member); member.in.mayHaveMore || len(member.in.buf) > 0 {
 				l.scheduleRead(member)
 			}
 		}
 	})
 	if sh.isIdle() && len(sh.orphanedBytes) == 0 {
 		revoked.waiter, sh.leaseFor = nil, nil
-		l.upstreams.retire(u)
+		l.retire(u)
 		l.requestLease(s, revoked)
 	}
 }
@@ -158,7 +158,7 @@ func (u *upstream) endLease() {
 }
 
 // mustKeepSpare reports whether a spare is irreplaceable and a session may still need it.
-func (l *placement) mustKeepSpare(u *upstream) bool {
+func (l *loop) mustKeepSpare(u *upstream) bool {
 	if !u.irreplaceable {
 		return false
 	}

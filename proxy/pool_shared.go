@@ -141,16 +141,16 @@ func (pool *sharedPool) addWaiter(s *session) {
 
 // offerToWaiters offers an unused upstream to the pool's waiters and reports whether it is in use
 // again.
-func (l *upstreamIO) offerToWaiters(u *upstream) bool {
+func (l *loop) offerToWaiters(u *upstream) bool {
 	pool := u.shared.pool
 	if pool.key.lane == laneScripts && len(pool.waiters) > 0 && u.usable() {
-		l.hold.retryWaiters(pool)
+		l.retryWaiters(pool)
 	}
 	return len(u.shared.members) > 0
 }
 
 // retire removes an upstream from its shared pool, then keeps it as a spare or closes it.
-func (l *upstreamIO) retire(u *upstream) {
+func (l *loop) retire(u *upstream) {
 	pool := u.shared.pool
 	pool.upstreams = slices.DeleteFunc(pool.upstreams, func(other *upstream) bool { return other == u })
 	u.backend.removePoolIfEmpty(pool)
@@ -160,7 +160,7 @@ func (l *upstreamIO) retire(u *upstream) {
 	if reusable {
 		u.key = pool.key
 		u.key.lane = laneDefault
-		l.placement.putSpare(u)
+		l.putSpare(u)
 		return
 	}
 	l.closeUpstream(u)

@@ -42,13 +42,13 @@ func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
 
 // takeSpare attaches a session without pending commands to a spare with key k, and reports whether
 // it did.
-func (l *placement) takeSpare(s *session, k poolKey) bool {
+func (l *loop) takeSpare(s *session, k poolKey) bool {
 	if s.backend.view != s.backend.master.tracker.View() || !s.backend.view.Serving() || !s.backend.priority.isOver(l.now) {
 		return false
 	}
 	want := s.state.Label()
 	u := s.backend.spares.find(k, want)
-	if u == nil || !l.hold.attachTo(s, u) {
+	if u == nil || !l.attachTo(s, u) {
 		return false
 	}
 	s.backend.spares.remove(u)
@@ -58,7 +58,7 @@ func (l *placement) takeSpare(s *session, k poolKey) bool {
 
 // setLabel queues the commands that give the session's upstream the wanted label, ahead of anything
 // the session sends.
-func (l *placement) setLabel(s *session, want command.Label) {
+func (l *loop) setLabel(s *session, want command.Label) {
 	for _, cmd := range want.From(s.upstream.label) {
 		l.enqueueInternal(s, cmd)
 	}
@@ -68,7 +68,7 @@ func (l *placement) setLabel(s *session, want command.Label) {
 // restoreLabel resets the label of a shared connection right after a client command that changes
 // it. The command is still sent so that Redis checks the permission and validates the name.
 // holdfast remembers the name for when the client gets an exclusive upstream.
-func (l *placement) restoreLabel(s *session, cmd []byte) {
+func (l *loop) restoreLabel(s *session, cmd []byte) {
 	if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
 		l.enqueueInternal(s, restoreCmd)
 	}
@@ -76,7 +76,7 @@ func (l *placement) restoreLabel(s *session, cmd []byte) {
 
 // restoreLabels is like restoreLabel for all the commands that the session already has
 // pending.
-func (l *placement) restoreLabels(s *session) {
+func (l *loop) restoreLabels(s *session) {
 	var restore [][]byte
 	at := s.pending.headOff
 	for _, e := range s.pending.entries[s.pending.head:] {
@@ -95,7 +95,7 @@ func (l *placement) restoreLabels(s *session) {
 }
 
 // enqueueInternal queues an internal command, whose reply the client does not see.
-func (l *placement) enqueueInternal(s *session, cmd []byte) {
+func (l *loop) enqueueInternal(s *session, cmd []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
@@ -103,7 +103,7 @@ func (l *placement) enqueueInternal(s *session, cmd []byte) {
 }
 
 // releaseAsSpare turns an upstream that a session no longer needs into a spare.
-func (l *placement) releaseAsSpare(u *upstream, s *session) {
+func (l *loop) releaseAsSpare(u *upstream, s *session) {
 	u.session, u.key, u.label = nil, sessionKey(s), s.state.Label()
 	l.proxy.fds.lastReturnedAt.Store(l.now.UnixNano())
 	l.putSpare(u)
@@ -111,11 +111,11 @@ func (l *placement) releaseAsSpare(u *upstream, s *session) {
 
 // putSpare adds an upstream to the spares, or closes it if the pool is full or its View has been
 // superseded.
-func (l *placement) putSpare(u *upstream) {
+func (l *loop) putSpare(u *upstream) {
 	u.endLease()
 	p := &u.backend.spares
 	if len(p.upstreams) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 		return
 	}
 	u.idleSince, u.stateVersion = l.now, 0
@@ -125,14 +125,14 @@ func (l *placement) putSpare(u *upstream) {
 
 // onSpareEvent handles an event on a spare. Unless it carries an auth probe, a spare only becomes
 // readable if the node closes it or sends something unexpected, so it is closed.
-func (l *placement) onSpareEvent(u *upstream, ev uint32) {
+func (l *loop) onSpareEvent(u *upstream, ev uint32) {
 	switch {
 	case ev&sys.EventRead == 0:
 	case u == u.backend.authProbe.upstream:
-		l.hold.readAuthProbeReply(u)
+		l.readAuthProbeReply(u)
 	default:
 		u.backend.spares.remove(u)
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 	}
 }
 
@@ -141,11 +141,11 @@ func (p *sparePool) remove(u *upstream) {
 }
 
 // pruneSpares closes spares that have been idle for spareIdleTimeout, or every spare if all is set.
-func (l *placement) pruneSpares(backend *backend, all bool) {
+func (l *loop) pruneSpares(backend *backend, all bool) {
 	kept := backend.spares.upstreams[:0]
 	for _, u := range backend.spares.upstreams {
 		if all || l.now.Sub(u.idleSince) >= spareIdleTimeout && !l.mustKeepSpare(u) {
-			l.upstreams.closeUpstream(u)
+			l.closeUpstream(u)
 			continue
 		}
 		kept = append(kept, u)

@@ -111,8 +111,8 @@ func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 		return // the master is down or requires a login
 	}
 	env.runOnLoop(l, func(l *loop) {
-		if u := (&upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.hold.registerUpstream(req, u) {
-			l.placement.putSpare(u)
+		if u := (&upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.registerUpstream(req, u) {
+			l.putSpare(u)
 		}
 	})
 }

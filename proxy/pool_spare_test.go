@@ -19,10 +19,10 @@ func TestSpareIsLabeledWithoutCommand(t *testing.T) {
 	env.runOnLoop(loop0, func(l *loop) {
 		s := l.onlySession()
 		u := s.upstream
-		l.replies.detach(s)
-		l.upstreams.flushOrRetire(u) // it becomes a spare without the client's name
+		l.detach(s)
+		l.flushOrRetire(u) // it becomes a spare without the client's name
 		s.setPin(command.PinBlocking)
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 		tookSpare = s.upstream != nil && s.pending.hasOnlyInternal()
 	})
 	if !tookSpare {

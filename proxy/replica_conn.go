@@ -40,8 +40,8 @@ type replicaConn struct {
 	answered       []*readBatch // answered batches whose clients wait for the next offset result
 	streamMode     streamMode   // how the rest of the current reply is handled
 	throttled      bool         // not being read, because its only client is slow
-	flushScheduled bool         // in replicaRouter.flushQueue
-	active         bool         // in replicaRouter.active
+	flushScheduled bool         // in loop.replicaFlushQueue
+	active         bool         // in loop.activeReplicas
 
 	replInfo        replicationInfo // from the last reply to cmdOffsetQuery
 	replInfoAt      time.Time       // when that reply arrived
@@ -117,34 +117,34 @@ func (r *replicaConn) push(b *readBatch) {
 	r.inFlight = append(r.inFlight, b)
 }
 
-// scheduleFlush schedules a write at the end of the round. The write starts with an offset query.
-func (l *replicaRouter) scheduleFlush(r *replicaConn) {
+// scheduleReplicaFlush schedules a write at the end of the round. The write starts with an offset query.
+func (l *loop) scheduleReplicaFlush(r *replicaConn) {
 	if r.isIdle() {
 		r.lastProgressAt = l.now
 	}
 	if !r.flushScheduled {
 		r.flushScheduled = true
-		l.flushQueue = append(l.flushQueue, r)
+		l.replicaFlushQueue = append(l.replicaFlushQueue, r)
 		r.queryOffset()
 	}
 	if !r.active {
 		r.active = true
-		l.active = append(l.active, r)
+		l.activeReplicas = append(l.activeReplicas, r)
 		l.scheduleTick(stallThreshold)
 	}
 }
 
 // pollOffset queries the offset of a replica that is getting no batches, to detect when it becomes
 // usable again.
-func (l *replicaRouter) pollOffset(r *replicaConn) {
+func (l *loop) pollOffset(r *replicaConn) {
 	if r.upstream != nil && r.eligible && !r.offsetDenied && r.isIdle() && (r.lacksMasterData || !r.upstream.backend.view.Serving() && l.now.Sub(r.replInfoAt) >= replicaRefreshInterval/2) {
-		l.scheduleFlush(r)
+		l.scheduleReplicaFlush(r)
 	}
 }
 
 // enqueueBatch schedules a batch to be written at the end of the round.
-func (l *replicaRouter) enqueueBatch(r *replicaConn, b *readBatch) {
-	l.scheduleFlush(r)
+func (l *loop) enqueueBatch(r *replicaConn, b *readBatch) {
+	l.scheduleReplicaFlush(r)
 	if b.hasFcall {
 		r.out = appendAsFcallRO(r.out, b.cmds)
 	} else {
@@ -152,30 +152,30 @@ func (l *replicaRouter) enqueueBatch(r *replicaConn, b *readBatch) {
 	}
 	b.replica = r
 	r.push(b)
-	l.unthrottle(r)
+	l.unthrottleReplica(r)
 }
 
-// flush writes what was queued in this round.
-func (l *replicaRouter) flush() {
-	for _, r := range l.flushQueue {
+// flushReplicas writes what was queued in this round.
+func (l *loop) flushReplicas() {
+	for _, r := range l.replicaFlushQueue {
 		if r.flushScheduled = false; r.upstream != nil {
 			if !r.allowStale {
 				r.queryOffset()
 			}
-			l.write(r)
+			l.writeReplica(r)
 		}
 	}
-	l.flushQueue = l.flushQueue[:0]
+	l.replicaFlushQueue = l.replicaFlushQueue[:0]
 }
 
-// write is the replica counterpart of upstreamIO.submit. Replicas only get read-only commands, so
+// writeReplica is the replica counterpart of loop.submit. Replicas only get read-only commands, so
 // the View need not be checked.
-func (l *replicaRouter) write(r *replicaConn) {
+func (l *loop) writeReplica(r *replicaConn) {
 	u, at := r.upstream, 0
 	for !u.writeBlocked && (at < len(r.out) || len(u.unsentRecord) > 0) {
 		n, full, errno := l.writeTo(u, r.out[at:])
 		if errno != 0 && errno != syscall.EAGAIN {
-			l.onConnLost(r, errno.Error())
+			l.onReplicaLost(r, errno.Error())
 			return
 		}
 		at += n
@@ -184,24 +184,24 @@ func (l *replicaRouter) write(r *replicaConn) {
 	r.out = r.out[:copy(r.out, r.out[at:])]
 }
 
-// onEvent handles an event on a replica connection.
-func (l *replicaRouter) onEvent(r *replicaConn, ev uint32) {
+// onReplicaEvent handles an event on a replica connection.
+func (l *loop) onReplicaEvent(r *replicaConn, ev uint32) {
 	if ev&sys.EventWrite != 0 && r.upstream.writeBlocked {
 		r.upstream.writeBlocked = false
-		l.write(r)
+		l.writeReplica(r)
 	}
 	if ev&sys.EventRead != 0 && r.upstream != nil {
 		r.upstream.nodeClosed = r.upstream.nodeClosed || ev&sys.EventPeerClosed != 0
-		l.read(r)
+		l.readReplica(r)
 	}
 }
 
-// read reads replies, one buffer per round. It stops while a large reply is being streamed to a
+// readReplica reads replies, one buffer per round. It stops while a large reply is being streamed to a
 // slow client and no other client is waiting, so that the replica sees the back pressure.
-func (l *replicaRouter) read(r *replicaConn) {
+func (l *loop) readReplica(r *replicaConn) {
 	u := r.upstream
 	s := r.streamingSession()
-	if r.throttled = s != nil && !r.hasQueuedBatches() && l.upstreams.isSlowClient(s) && !u.nodeClosed; r.throttled {
+	if r.throttled = s != nil && !r.hasQueuedBatches() && l.isSlowClient(s) && !u.nodeClosed; r.throttled {
 		l.resumeAnswered(r, r.replInfo.positionAfterRead()) // the offset that they are waiting for is stuck behind this reply
 		return
 	}
@@ -211,36 +211,36 @@ func (l *replicaRouter) read(r *replicaConn) {
 	case errno == syscall.EAGAIN:
 		return
 	case errno != 0:
-		l.onConnLost(r, errno.Error())
+		l.onReplicaLost(r, errno.Error())
 		return
 	case n == 0:
-		l.onConnLost(r, reasonClosedByNode)
+		l.onReplicaLost(r, reasonClosedByNode)
 		return
 	}
 	u.in = l.buffers.put(u.in)
 	r.lastProgressAt = l.now
-	if l.handleReplies(r, l.buf[:start+n], start); r.upstream == u && (full || u.nodeClosed) {
-		l.readQueue = append(l.readQueue, r)
+	if l.handleReplicaReplies(r, l.buf[:start+n], start); r.upstream == u && (full || u.nodeClosed) {
+		l.replicaReadQueue = append(l.replicaReadQueue, r)
 	}
 }
 
-// unthrottle resumes reading a throttled connection.
-func (l *replicaRouter) unthrottle(r *replicaConn) {
+// unthrottleReplica resumes reading a throttled connection.
+func (l *loop) unthrottleReplica(r *replicaConn) {
 	if r.throttled {
 		r.throttled = false
-		l.readQueue = append(l.readQueue, r)
+		l.replicaReadQueue = append(l.replicaReadQueue, r)
 	}
 }
 
-// readQueued continues the reads left over from the previous round, and offers requeued batches to
+// readQueuedReplicas continues the reads left over from the previous round, and offers requeued batches to
 // other replicas.
-func (l *replicaRouter) readQueued() {
-	queue := l.readQueue
-	l.readQueue = nil
+func (l *loop) readQueuedReplicas() {
+	queue := l.replicaReadQueue
+	l.replicaReadQueue = nil
 	for _, r := range queue {
 		if r.upstream != nil {
-			l.read(r)
-			l.upstreams.enforceMemoryLimits()
+			l.readReplica(r)
+			l.enforceMemoryLimits()
 		}
 		if backend := r.retryBackend; backend != nil {
 			r.retryBackend = nil
@@ -249,9 +249,9 @@ func (l *replicaRouter) readQueued() {
 	}
 }
 
-// handleReplies delivers replies to their clients. buf[:at] has already been scanned. Consecutive
+// handleReplicaReplies delivers replies to their clients. buf[:at] has already been scanned. Consecutive
 // replies for one client are sent together.
-func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
+func (l *loop) handleReplicaReplies(r *replicaConn, buf []byte, at int) {
 	u := r.upstream
 	runStart, pos := 0, 0 // buf[runStart:pos] belongs to the first batch and has not been sent yet
 	for at < len(buf) {
@@ -259,16 +259,16 @@ func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 		at += n
 		switch {
 		case err != nil:
-			l.handlePartialReply(r, buf[:pos], runStart, pos)
-			l.onConnLost(r, "invalid RESP reply: "+err.Error())
+			l.handleReplicaPartialReply(r, buf[:pos], runStart, pos)
+			l.onReplicaLost(r, "invalid RESP reply: "+err.Error())
 			return
 		case !done:
-			l.handlePartialReply(r, buf, runStart, pos)
+			l.handleReplicaPartialReply(r, buf, runStart, pos)
 			return
 		case r.isIdle() || u.scanner.Type() == '>':
-			l.handlePartialReply(r, buf[:pos], runStart, pos)
-			l.replies.reportUnexpectedReply(u, buf[pos:at], "closing the connection to the replica")
-			l.onConnLost(r, "sent a reply that matches no command")
+			l.handleReplicaPartialReply(r, buf[:pos], runStart, pos)
+			l.reportUnexpectedReply(u, buf[pos:at], "closing the connection to the replica")
+			l.onReplicaLost(r, "sent a reply that matches no command")
 			return
 		}
 		b, frame := r.inFlight[r.head], buf[pos:at]
@@ -280,7 +280,7 @@ func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 			runStart = at
 			continue
 		}
-		if r.streamMode == streamNone && !l.acceptReply(r, b, frame) {
+		if r.streamMode == streamNone && !l.acceptReplicaReply(r, b, frame) {
 			b.deliver(l, buf[runStart:at-len(frame)])
 			l.rejectBatch(b, frame)
 			runStart = at
@@ -296,15 +296,15 @@ func (l *replicaRouter) handleReplies(r *replicaConn, buf []byte, at int) {
 		if b.answered == b.count {
 			l.completeBatch(r, b)
 		} else if large {
-			l.pinIfSlow(b)
+			l.requeueIfSlow(b)
 		}
 	}
-	l.handlePartialReply(r, buf, runStart, pos)
+	l.handleReplicaPartialReply(r, buf, runStart, pos)
 }
 
-// handlePartialReply sends buf[runStart:pos] and buffers buf[pos:], the start of an incomplete
+// handleReplicaPartialReply sends buf[runStart:pos] and buffers buf[pos:], the start of an incomplete
 // reply. A large reply is streamed instead.
-func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart, pos int) {
+func (l *loop) handleReplicaPartialReply(r *replicaConn, buf []byte, runStart, pos int) {
 	rest := buf[pos:]
 	if r.isIdle() || r.inFlight[r.head] == nil {
 		if len(rest) > 0 {
@@ -314,7 +314,7 @@ func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart,
 	}
 	b := r.inFlight[r.head]
 	if r.streamMode == streamNone && len(rest) > maxBufferedReply {
-		if r.streamMode = streamReply; !l.acceptReply(r, b, rest) {
+		if r.streamMode = streamReply; !l.acceptReplicaReply(r, b, rest) {
 			r.streamMode = streamDiscard
 		}
 	}
@@ -326,24 +326,24 @@ func (l *replicaRouter) handlePartialReply(r *replicaConn, buf []byte, runStart,
 		l.rejectBatch(b, rest)
 	default:
 		b.deliver(l, buf[runStart:pos])
-		l.pinIfSlow(b)
+		l.requeueIfSlow(b)
 		if len(rest) > 0 {
 			r.upstream.in = l.buffers.appendTo(nil, rest)
 		}
 	}
 }
 
-// pinIfSlow requeues the rest of a slow client's batch for an exclusive upstream to the master.
-func (l *replicaRouter) pinIfSlow(b *readBatch) {
-	if b.session != nil && l.upstreams.isSlowClient(b.session) {
+// requeueIfSlow requeues the rest of a slow client's batch for an exclusive upstream to the master.
+func (l *loop) requeueIfSlow(b *readBatch) {
+	if b.session != nil && l.isSlowClient(b.session) {
 		b.session.pin.pinTemporarily(command.PinLarge)
 		l.requeueBatch(b, true)
 	}
 }
 
-// acceptReply reports whether a reply may be delivered to the client. An error may be specific to
+// acceptReplicaReply reports whether a reply may be delivered to the client. An error may be specific to
 // the replica, and data may be too old; in both cases the command goes to the master instead.
-func (l *replicaRouter) acceptReply(r *replicaConn, b *readBatch, reply []byte) bool {
+func (l *loop) acceptReplicaReply(r *replicaConn, b *readBatch, reply []byte) bool {
 	if b.session == nil || reply[0] == '-' || r.lacksMasterData {
 		return false
 	}
@@ -366,7 +366,7 @@ func (l *replicaRouter) acceptReply(r *replicaConn, b *readBatch, reply []byte) 
 // tried, unless the reply was an error that it might return too. A replica that currently cannot
 // serve any reads is skipped for a while or, if its state cannot be queried, until the pool is next
 // refreshed.
-func (l *replicaRouter) rejectBatch(b *readBatch, reply []byte) {
+func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 	if b.session == nil {
 		return
 	}
@@ -391,7 +391,7 @@ func (r *replicaConn) decayLag() { r.lag -= r.lag / 8 }
 
 // completeBatch finishes an answered batch. resumeAnswered updates the client's read position once
 // it is known.
-func (l *replicaRouter) completeBatch(r *replicaConn, b *readBatch) {
+func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
 	r.head++
 	if b.session != nil {
 		r.counters.answered.Add(uint64(b.count))
@@ -407,7 +407,7 @@ func (l *replicaRouter) completeBatch(r *replicaConn, b *readBatch) {
 
 // onOffsetReply handles the reply to cmdOffsetQuery. It returns false if it has closed the
 // connection.
-func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
+func (l *loop) onOffsetReply(r *replicaConn, reply []byte) bool {
 	info, ok := parseReplicationInfo(reply)
 	if !ok && r.allowStale && (bytes.HasPrefix(reply, []byte("-NOPERM")) || bytes.HasPrefix(reply, []byte("-ERR unknown command"))) {
 		r.offsetDenied = true // the replica was checked with holdfast's own login when it was dialed
@@ -415,14 +415,14 @@ func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 	}
 	if !ok {
 		l.logOffsetUnknown(r.upstream.backend, r.addr, reply)
-		l.onConnLost(r, "does not report its replication offset")
+		l.onReplicaLost(r, "does not report its replication offset")
 		return false
 	}
 	r.replInfo, r.replInfoAt = info, l.now
 	r.lacksMasterData = info.hasNoData() || !r.upstream.backend.master.tracker.HadStream(info.replID, info.prevReplID)
 	l.resumeAnswered(r, info.replPosition)
 	if info.isMaster && r.upstream.backend.view.Serving() {
-		l.onConnLost(r, "reports role:master")
+		l.onReplicaLost(r, "reports role:master")
 		return false
 	}
 	return true
@@ -430,23 +430,23 @@ func (l *replicaRouter) onOffsetReply(r *replicaConn, reply []byte) bool {
 
 // resumeAnswered sets the read position of the clients whose batches are answered, and resumes
 // them.
-func (l *replicaRouter) resumeAnswered(r *replicaConn, position replPosition) {
+func (l *loop) resumeAnswered(r *replicaConn, position replPosition) {
 	for _, b := range r.answered {
 		s := b.session
-		if l.recycle(b); s == nil {
+		if l.recycleBatch(b); s == nil {
 			continue
 		}
 		s.readPos = readPosition{replPosition: position, observedAt: l.now.UnixNano()}
-		l.hold.finishWaiting(s) // later commands have their own wait
-		if l.replies.sendSyntheticReplies(s) && (s.in.mayHaveMore || len(s.in.buf) > 0) {
+		l.finishWaiting(s) // later commands have their own wait
+		if l.sendSyntheticReplies(s) && (s.in.mayHaveMore || len(s.in.buf) > 0) {
 			l.scheduleRead(s)
 		}
 	}
 	r.answered = r.answered[:0]
 }
 
-// recycle keeps a finished batch for reuse.
-func (l *replicaRouter) recycle(b *readBatch) {
+// recycleBatch keeps a finished batch for reuse.
+func (l *loop) recycleBatch(b *readBatch) {
 	if b.session = nil; cap(b.cmds) <= maxPooledBufferSize && len(l.freeBatches) < maxPooledBuffers {
 		l.freeBatches = append(l.freeBatches, b)
 	}
@@ -454,7 +454,7 @@ func (l *replicaRouter) recycle(b *readBatch) {
 
 // requeueBatch returns the unanswered commands of a batch to the client's input, as if they had
 // just been received. If toMaster is set, they must go to the master.
-func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
+func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	s := b.session
 	if s == nil {
 		return
@@ -482,27 +482,27 @@ func (l *replicaRouter) requeueBatch(b *readBatch, toMaster bool) {
 
 // holdRequeued holds the client of a requeued batch while no master is serving. The wait is
 // measured from the first attempt, so that retries do not extend hold.max_wait.
-func (l *replicaRouter) holdRequeued(s *session, b *readBatch) {
-	if l.requests.deferRead(s); !s.wait.since.IsZero() && b.answered == 0 {
+func (l *loop) holdRequeued(s *session, b *readBatch) {
+	if l.deferRead(s); !s.wait.since.IsZero() && b.answered == 0 {
 		s.wait.since = b.startedAt
 	}
 	if b.replica.retryBackend == nil {
 		b.replica.retryBackend = s.backend
-		l.readQueue = append(l.readQueue, b.replica)
+		l.replicaReadQueue = append(l.replicaReadQueue, b.replica)
 	}
 }
 
 // abandonBatch records that the client is no longer waiting for its batch.
-func (l *replicaRouter) abandonBatch(s *session) {
+func (l *loop) abandonBatch(s *session) {
 	if b := s.readPos.batch; b != nil {
 		b.session, s.readPos.batch = nil, nil
-		l.unthrottle(b.replica) // it may have been throttled for this client
+		l.unthrottleReplica(b.replica) // it may have been throttled for this client
 	}
 }
 
-// onConnLost closes a replica connection and requeues its clients' commands. A client that has
+// onReplicaLost closes a replica connection and requeues its clients' commands. A client that has
 // received part of a reply is closed.
-func (l *replicaRouter) onConnLost(r *replicaConn, reason string) {
+func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 	u := r.upstream
 	l.log.Debug().Str("master", u.backend.master.name).Str("node", r.addr).Str("reason", reason).Msg("connection to a replica lost")
 	u.backend.counters.add(statUpstreamsLost, 1)
@@ -516,12 +516,12 @@ func (l *replicaRouter) onConnLost(r *replicaConn, reason string) {
 		}
 		r.streamMode = streamNone
 		l.requeueBatch(b, false)
-		l.recycle(b)
+		l.recycleBatch(b)
 	}
 	clear(r.inFlight)
 	r.upstream, r.replInfo, r.out, r.inFlight, r.head = nil, replicationInfo{}, r.out[:0], r.inFlight[:0], 0
 	r.replInfoAt, r.backoffUntil, r.lacksMasterData, r.offsetDenied = time.Time{}, time.Time{}, false, false
-	l.upstreams.closeUpstream(u)
+	l.closeUpstream(u)
 	if l.now.Sub(r.connectedAt) < maxBackoff {
 		r.nextDialAt = l.now.Add(maxBackoff)
 		return
@@ -531,16 +531,16 @@ func (l *replicaRouter) onConnLost(r *replicaConn, reason string) {
 	}
 }
 
-// isOverdue reports whether, with no master serving, a potentially slow batch has taken longer than
+// isBatchOverdue reports whether, with no master serving, a potentially slow batch has taken longer than
 // its client may be held.
-func (l *replicaRouter) isOverdue(b *readBatch) bool {
-	return b.session != nil && !b.session.backend.view.Serving() && l.now.Sub(b.startedAt) >= max(l.hold.waitTimeout(b.session), l.proxy.nodeTimeout)
+func (l *loop) isBatchOverdue(b *readBatch) bool {
+	return b.session != nil && !b.session.backend.view.Serving() && l.now.Sub(b.startedAt) >= max(l.waitTimeout(b.session), l.proxy.nodeTimeout)
 }
 
-// checkStalled requeues batches that have waited too long behind another client's command, and
+// checkStalledReplicas requeues batches that have waited too long behind another client's command, and
 // closes connections to unresponsive replicas.
-func (l *replicaRouter) checkStalled() {
-	l.active = slices.DeleteFunc(l.active, func(r *replicaConn) bool {
+func (l *loop) checkStalledReplicas() {
+	l.activeReplicas = slices.DeleteFunc(l.activeReplicas, func(r *replicaConn) bool {
 		elapsed := l.now.Sub(r.lastProgressAt)
 		switch {
 		case r.upstream == nil || r.isIdle():
@@ -548,12 +548,12 @@ func (l *replicaRouter) checkStalled() {
 			return true
 		case elapsed <= stallThreshold || r.throttled:
 		case elapsed > l.proxy.nodeTimeout && sys.UnackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
-			l.onConnLost(r, "is not responding")
+			l.onReplicaLost(r, "is not responding")
 		default:
 			l.resumeAnswered(r, r.replInfo.positionAfterRead())
 			first := true // the first batch may be the cause of the delay
 			for _, b := range r.inFlight[r.head:] {
-				if b != nil && (!first || (b.allFast || l.isOverdue(b)) && r.streamMode == streamNone) {
+				if b != nil && (!first || (b.allFast || l.isBatchOverdue(b)) && r.streamMode == streamNone) {
 					l.requeueBatch(b, false)
 				}
 				first = first && b == nil
@@ -561,7 +561,7 @@ func (l *replicaRouter) checkStalled() {
 		}
 		return false
 	})
-	if len(l.active) > 0 {
+	if len(l.activeReplicas) > 0 {
 		l.scheduleTick(stallThreshold)
 	}
 }

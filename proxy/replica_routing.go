@@ -19,15 +19,6 @@ import (
 // track the batch's progress: replies are delivered as they arrive, and any commands left
 // unanswered are handled as if they had just been received.
 
-// replicaRouter sends read-only commands to replicas.
-type replicaRouter struct {
-	*loop
-	active      []*replicaConn // with batches in flight
-	flushQueue  []*replicaConn // to be written at the end of this round
-	readQueue   []*replicaConn // may have more to read
-	freeBatches []*readBatch   // finished, for reuse
-}
-
 // readBatch is a group of commands from one client that is in flight to a replica.
 type readBatch struct {
 	session       *session // nil if the client has disconnected or the commands were requeued
@@ -54,9 +45,9 @@ func (b *readBatch) unanswered() []byte {
 }
 
 // deliver sends replies to the client if it is still waiting for them.
-func (b *readBatch) deliver(l *replicaRouter, replies []byte) {
+func (b *readBatch) deliver(l *loop, replies []byte) {
 	if b.session != nil {
-		l.replies.send(b.session, replies)
+		l.send(b.session, replies)
 	}
 }
 
@@ -79,8 +70,8 @@ const replicaRefreshInterval = 100 * time.Millisecond
 // replicaPoolIdleTimeout is how long unused connections are kept.
 const replicaPoolIdleTimeout = time.Minute
 
-// tryRoute sends buf to a replica, if possible. If it returns false, buf is handled as usual.
-func (l *replicaRouter) tryRoute(s *session, buf []byte) bool {
+// routeToReplica sends buf to a replica, if possible. If it returns false, buf is handled as usual.
+func (l *loop) routeToReplica(s *session, buf []byte) bool {
 	if !l.canUseReplica(s) {
 		return false
 	}
@@ -105,7 +96,7 @@ func (l *replicaRouter) tryRoute(s *session, buf []byte) bool {
 	l.startStopwatch(s)
 	l.markSent(s)
 	if s.phase == phaseWaiting || s.phase == phaseDialing {
-		l.hold.cancelWaiting(s)
+		l.cancelWaiting(s)
 		s.setPhase(phaseIdle)
 	}
 	s.in.scanner, s.in.scanned = resp.Request{}, 0
@@ -117,7 +108,7 @@ func (l *replicaRouter) tryRoute(s *session, buf []byte) bool {
 }
 
 // canUseReplica reports whether the session's current state allows reading from a replica.
-func (l *replicaRouter) canUseReplica(s *session) bool {
+func (l *loop) canUseReplica(s *session) bool {
 	return s.pending == nil && s.readPos.batch == nil && s.usesSharedPool() && s.auth.authenticated && !s.needsAuthProbe() && s.out.replyMode == replyModeOn &&
 		s.in.partial == partialBuffered && !s.in.abort.active() && s.membership.targetKey == nil && s.pin.remaining == 0 && s.hasPlainState()
 }
@@ -125,7 +116,7 @@ func (l *replicaRouter) canUseReplica(s *session) bool {
 // parseReadBatch returns a batch (without cmds) for the commands in buf, and the offset at which
 // they end. The batch is empty unless a replica can serve all of them. An incomplete command at the
 // end is ignored.
-func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch, end int) {
+func (l *loop) parseReadBatch(s *session, buf []byte) (batch readBatch, end int) {
 	table := s.backend.master.commandTable.Load()
 	if table == nil {
 		return readBatch{}, 0
@@ -162,7 +153,7 @@ func (l *replicaRouter) parseReadBatch(s *session, buf []byte) (batch readBatch,
 // canServeWithoutMaster reports whether to keep reading from a client while there is no master,
 // because a replica may serve it. Once one command is held for the master, all later ones are held
 // too.
-func (l *replicaRouter) canServeWithoutMaster(s *session) bool {
+func (l *loop) canServeWithoutMaster(s *session) bool {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
 		return false
 	}
@@ -173,7 +164,7 @@ func (l *replicaRouter) canServeWithoutMaster(s *session) bool {
 // master. It only considers replicas that have probably reached the client's read position. Among
 // equally preferred ones, it picks one that is already being written to in this round, then the
 // least loaded.
-func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
+func (l *loop) pickReplica(s *session) (best *replicaConn) {
 	backend := s.backend
 	if backend.view.Serving() && backend.replID == 0 && s.listener.cfg.Consistency == config.BySession {
 		return nil
@@ -186,7 +177,7 @@ func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
 	}
 	if pool.lastUsedAt = l.now; l.now.Sub(pool.refreshedAt) >= replicaRefreshInterval {
 		pool.refreshedAt = l.now
-		l.refreshPool(s, pool, k)
+		l.refreshReplicaPool(s, pool, k)
 	}
 	for _, r := range pool.conns {
 		if r.isReady(l.now) && (r.allowStale || r.isLikelyCaughtUp(s, l.now)) && r.isBetterThan(best) {
@@ -196,9 +187,9 @@ func (l *replicaRouter) pickReplica(s *session) (best *replicaConn) {
 	return best
 }
 
-// refreshPool connects to the eligible replicas. While no master is serving, these are the replicas
+// refreshReplicaPool connects to the eligible replicas. While no master is serving, these are the replicas
 // of the last master.
-func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPoolKey) {
+func (l *loop) refreshReplicaPool(s *session, pool *replicaPool, k replicaPoolKey) {
 	l.scheduleTick(replicaPoolIdleTimeout)
 	if s.backend.view.Serving() {
 		pool.updateEligible(s.backend, k)
@@ -207,14 +198,14 @@ func (l *replicaRouter) refreshPool(s *session, pool *replicaPool, k replicaPool
 		if (r.upstream != nil || r.dialing) && r.masterVersion != s.backend.master.tracker.MasterVersion() {
 			r.eligible = false // it may be older than the new master, which only a new connection checks
 			if r.upstream != nil && r.isIdle() {
-				l.upstreams.closeUpstream(r.upstream)
+				l.closeUpstream(r.upstream)
 				r.upstream = nil
 			}
 		}
 		r.decayLag()
 		l.pollOffset(r)
 		if r.eligible && r.upstream == nil && !r.dialing && !l.now.Before(r.nextDialAt) {
-			l.dial(s, r, k.poolKey)
+			l.dialReplica(s, r, k.poolKey)
 		}
 	}
 }
@@ -238,8 +229,8 @@ func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 	}
 }
 
-// closeIdlePools closes replica pools that have been unused for replicaPoolIdleTimeout.
-func (l *replicaRouter) closeIdlePools(backend *backend) {
+// closeIdleReplicaPools closes replica pools that have been unused for replicaPoolIdleTimeout.
+func (l *loop) closeIdleReplicaPools(backend *backend) {
 	for k, pool := range backend.replicaPools {
 		if l.now.Sub(pool.lastUsedAt) < replicaPoolIdleTimeout || !backend.view.Serving() || slices.ContainsFunc(pool.conns, func(r *replicaConn) bool { return r.dialing || !r.isIdle() }) {
 			l.scheduleTick(replicaPoolIdleTimeout)
@@ -247,7 +238,7 @@ func (l *replicaRouter) closeIdlePools(backend *backend) {
 		}
 		for _, r := range pool.conns {
 			if r.upstream != nil {
-				l.upstreams.closeUpstream(r.upstream)
+				l.closeUpstream(r.upstream)
 				r.upstream = nil
 			}
 		}
@@ -266,7 +257,7 @@ func (pool *replicaPool) findConn(addr string) *replicaConn {
 
 // queryMasterOffset queues an offset query to the master after the commands just accepted, if the
 // client has tried to read from a replica. A client that only writes causes no query.
-func (l *replicaRouter) queryMasterOffset(s *session) {
+func (l *loop) queryMasterOffset(s *session) {
 	p := s.pending
 	if p == nil || p.empty() || p.last().flags&flagOffsetQuery != 0 {
 		return
@@ -281,7 +272,7 @@ func (l *replicaRouter) queryMasterOffset(s *session) {
 		}
 	}
 	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.blocksPipeline() && !p.hasRetries() {
-		l.placement.enqueueInternal(s, cmdOffsetQuery)
+		l.enqueueInternal(s, cmdOffsetQuery)
 		p.last().flags |= flagOffsetQuery
 		s.readPos.wantsOffset = false
 	}
@@ -292,7 +283,7 @@ var cmdOffsetQuery = command.Encode("INFO", "replication")
 
 // onMasterOffset handles the master's reply to cmdOffsetQuery. If more commands are pending, the
 // read position is left to a later query.
-func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
+func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
 	info, ok := parseReplicationInfo(reply)
 	if !ok {
 		l.logOffsetUnknown(u.backend, u.view.Master, reply)
@@ -307,13 +298,13 @@ func (l *replicaRouter) onMasterOffset(u *upstream, s *session, reply []byte) {
 }
 
 // logOffsetUnknown logs that replicas cannot be used because a node does not report its offset.
-func (l *replicaRouter) logOffsetUnknown(backend *backend, node string, reply []byte) {
+func (l *loop) logOffsetUnknown(backend *backend, node string, reply []byte) {
 	l.rateLimited(logKeyOffsetUnknown, l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
 		Msg("sending reads to the master because a node does not report its replication offset; the clients' ACL user may need +info")
 }
 
-// onView applies a new View. If no master is serving, it tries to send held commands to replicas.
-func (l *replicaRouter) onView(backend *backend) {
+// applyViewToReplicas applies a new View. If no master is serving, it tries to send held commands to replicas.
+func (l *loop) applyViewToReplicas(backend *backend) {
 	if backend.view.Serving() {
 		backend.replID = parseReplID([]byte(backend.view.Stream))
 		for _, pool := range backend.replicaPools {
@@ -325,7 +316,7 @@ func (l *replicaRouter) onView(backend *backend) {
 }
 
 // retryAllHeld calls retryHeld for every client if no master is serving.
-func (l *replicaRouter) retryAllHeld(backend *backend) {
+func (l *loop) retryAllHeld(backend *backend) {
 	if backend.view.Serving() {
 		return
 	}
@@ -335,7 +326,7 @@ func (l *replicaRouter) retryAllHeld(backend *backend) {
 }
 
 // retryHeld sends the commands of a held client to a replica, if one can serve them now.
-func (l *replicaRouter) retryHeld(s *session) {
+func (l *loop) retryHeld(s *session) {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.replPosition == unknownPosition || l.pickReplica(s) == nil {
 		return
 	}
@@ -344,24 +335,24 @@ func (l *replicaRouter) retryHeld(s *session) {
 		l.scheduleRead(s)
 		return
 	}
-	if s.in.buf = nil; l.tryRoute(s, buf) {
+	if s.in.buf = nil; l.routeToReplica(s, buf) {
 		l.buffers.put(buf)
 	} else {
 		s.in.buf = buf
 	}
 }
 
-// dial requests a connection to a replica, with the state common to the sessions with key k.
-func (l *replicaRouter) dial(s *session, r *replicaConn, k poolKey) {
+// dialReplica requests a connection to a replica, with the state common to the sessions with key k.
+func (l *loop) dialReplica(s *session, r *replicaConn, k poolKey) {
 	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
 	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, true))
 	r.dialing, r.masterVersion = true, s.backend.master.tracker.MasterVersion()
-	l.hold.enqueueDial(req)
+	l.enqueueDial(req)
 }
 
-// onDialed handles the result of dialing a replica.
-func (l *replicaRouter) onDialed(req dialRequest, res dialResult) {
+// onReplicaDialed handles the result of dialing a replica.
+func (l *loop) onReplicaDialed(req dialRequest, res dialResult) {
 	r := req.replica
 	r.dialing = false
 	if res.err == nil && res.loginRequired {

@@ -362,7 +362,7 @@ func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 	env.writeAndAwaitReplicaRead("k", "v").sendCommand("GETRANGE", "large", "0", "-1")
 	eventually(t, "the replica connection to be throttled", func() (throttled bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-			for _, r := range l.replicas.active {
+			for _, r := range l.activeReplicas {
 				if r.throttled {
 					throttled = true
 					if l.closeSession(r.inFlight[r.head].session, closeKilled); r.throttled {
@@ -388,7 +388,7 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 			for s := range l.allSessions() {
 				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
 				s.readPos = readPosition{replPosition: replPosition{1, 900}, batch: b}
-				if l.replicas.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
+				if l.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
 					t.Errorf("read position = %+v, want unknown", s.readPos.replPosition)
 				}
 			}

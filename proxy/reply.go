@@ -12,7 +12,7 @@ import (
 // processReply handles one complete reply, or the end of a streamed one, and reports whether to
 // deliver it to the client. It updates the pending queue and the connection state, but does not
 // send or close anything, because earlier replies may still be unsent.
-func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
+func (l *loop) processReply(u *upstream, frame []byte) bool {
 	s := u.session
 	mode := u.streamMode
 	u.streamMode = streamNone
@@ -65,7 +65,7 @@ func (l *replyHandler) processReply(u *upstream, frame []byte) bool {
 // all. A node may reply to a partial command with an error and then close the connection, as Redis
 // does on protocol errors. The client gets that error and is closed too. Any other early reply may
 // belong to another client and is not delivered.
-func (l *replyHandler) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bool) {
+func (l *loop) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bool) {
 	s := u.session
 	u.setState(upstreamDead)
 	if typ != '-' || s.pending == nil || s.pending.currentEntry() == nil {
@@ -80,7 +80,7 @@ func (l *replyHandler) handleEarlyReply(u *upstream, typ byte, frame []byte) (de
 }
 
 // reportUnexpectedReply counts and logs a reply that no command is waiting for.
-func (l *replyHandler) reportUnexpectedReply(u *upstream, frame []byte, action string) {
+func (l *loop) reportUnexpectedReply(u *upstream, frame []byte, action string) {
 	u.backend.counters.add(statUnexpectedReplies, 1)
 	l.rateLimited(logKeyStrayReply, l.log.Error()).Str("master", u.backend.master.name).Str("node", u.view.Master).Str("reply", describeReply(frame)).
 		Msg("unexpected reply from the node; " + action)
@@ -88,7 +88,7 @@ func (l *replyHandler) reportUnexpectedReply(u *upstream, frame []byte, action s
 
 // processSpecialReply is the part of processReply for replies that affect the connection state or
 // reveal something about the node.
-func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame []byte) bool {
+func (l *loop) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame []byte) bool {
 	s, p := u.session, u.session.pending
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-ERR Protocol error")) {
 		u.tainted = true // Redis closes the connection after this error
@@ -120,7 +120,7 @@ func (l *replyHandler) processSpecialReply(u *upstream, e *pendingEntry, typ byt
 		l.retryAfterRoleMismatch(u)
 		return false
 	}
-	rewritten, stale := l.local.rewriteReply(u, e, frame), u.isStaleWriteReply(s, frame)
+	rewritten, stale := l.rewriteReply(u, e, frame), u.isStaleWriteReply(s, frame)
 	switch e.kind {
 	case command.ClientReply:
 		if typ != '-' {
@@ -179,7 +179,7 @@ func (u *upstream) applySuccess(e *pendingEntry) {
 }
 
 // processInternalReply handles the reply to an internal command.
-func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
+func (l *loop) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
 	s, flags := u.session, e.flags
 	if e.arg != 0 && typ == '-' {
 		s.ensureState().MarkUnknown()
@@ -192,10 +192,10 @@ func (l *replyHandler) processInternalReply(u *upstream, e *pendingEntry, typ by
 		u.shared.finishOrderCheck(s)
 	}
 	if s.pending.pop(); flags&flagWaitBarrier != 0 && typ == '-' {
-		l.local.onWaitBarrierRefused(s, frame)
+		l.onWaitBarrierRefused(s, frame)
 	}
 	if flags&flagOffsetQuery != 0 {
-		l.replicas.onMasterOffset(u, s, frame)
+		l.onMasterOffset(u, s, frame)
 	}
 }
 

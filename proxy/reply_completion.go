@@ -11,12 +11,12 @@ import (
 
 // sendSyntheticReplies sends the synthetic replies at the head of the pending queue, and resumes
 // the session if the queue is then empty. It returns false if the session is closed.
-func (l *replyHandler) sendSyntheticReplies(s *session) bool {
+func (l *loop) sendSyntheticReplies(s *session) bool {
 	if s.midReply() || s.readPos.batch != nil {
 		return true
 	}
 	if s.out.notificationPending {
-		l.local.notifyFailover(s)
+		l.notifyFailover(s)
 	}
 	for p := s.pending; p != nil && !p.empty(); {
 		if !p.headIsSynthetic() {
@@ -36,14 +36,14 @@ func (l *replyHandler) sendSyntheticReplies(s *session) bool {
 	}
 	l.releasePending(s)
 	if (s.upstream != nil || s.phase == phaseIdle) && !s.hasHeldInput() {
-		l.hold.finishWaiting(s) // the held commands got synthetic replies
+		l.finishWaiting(s) // the held commands got synthetic replies
 	}
 	return l.onAllAnswered(s)
 }
 
 // onAllAnswered is called when a session has no pending commands left. It returns false if the
 // session is closed.
-func (l *replyHandler) onAllAnswered(s *session) bool {
+func (l *loop) onAllAnswered(s *session) bool {
 	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
 		l.detach(s) // other sessions may be waiting for this upstream
 		if s.in.mayHaveMore || len(s.in.buf) > 0 {
@@ -51,12 +51,12 @@ func (l *replyHandler) onAllAnswered(s *session) bool {
 		}
 	}
 	if s.membership.targetKey != nil {
-		l.local.finishPoolSwitch(s)
+		l.finishPoolSwitch(s)
 	}
 	s.updateDrainState()
 	switch {
 	case s.closure.protocolErr != nil:
-		l.requests.sendProtocolError(s)
+		l.sendProtocolError(s)
 		return s.phase != phaseClosed
 	case s.auth.needsRoleCheck:
 		s.auth.needsRoleCheck = false
@@ -68,16 +68,16 @@ func (l *replyHandler) onAllAnswered(s *session) bool {
 		l.closeAfterFlush(s, closeNone)
 		return s.phase != phaseClosed
 	case s.in.stalled:
-		l.requests.unstall(s)
+		l.unstall(s)
 	}
 	if s.phase == phaseIdle && s.hasHeldInput() {
-		l.hold.requestUpstream(s) // the tick skips idle sessions
+		l.requestUpstream(s) // the tick skips idle sessions
 	}
 	return true
 }
 
 // afterReplies acts on the state changes caused by a buffer of replies on an exclusive upstream.
-func (l *replyHandler) afterReplies(u *upstream) {
+func (l *loop) afterReplies(u *upstream) {
 	s := u.session
 	if u.state == upstreamDead {
 		l.closeAfterFlush(s, s.closure.reason)
@@ -94,14 +94,14 @@ func (l *replyHandler) afterReplies(u *upstream) {
 	case s.in.mayHaveMore:
 		l.scheduleRead(s)
 	default:
-		l.hold.startWaitingIfSuspended(s)
+		l.startWaitingIfSuspended(s)
 	}
-	l.placement.returnToShared(s)
+	l.returnToShared(s)
 }
 
 // retryRefused resends a session's unexecuted commands once all its expected replies have arrived.
 // It uses the same upstream if that is still usable, and another one otherwise.
-func (l *replyHandler) retryRefused(s *session) {
+func (l *loop) retryRefused(s *session) {
 	if !s.upstream.usable() {
 		l.leaveUpstream(s)
 	} else {
@@ -124,7 +124,7 @@ func (u *upstream) isDrainedFor(s *session) bool {
 
 // sendRoleCheck queries the node's role on a connection where that was impossible until the client
 // logged in. Nothing else is sent until the node replies.
-func (l *replyHandler) sendRoleCheck(s *session) {
+func (l *loop) sendRoleCheck(s *session) {
 	proto := "2"
 	if s.state.RESP3() {
 		proto = "3"
@@ -132,5 +132,5 @@ func (l *replyHandler) sendRoleCheck(s *session) {
 	s.in.stall()
 	s.pending = l.buffers.getPending()
 	s.pending.push(pendingEntry{kind: command.VerifyRole, flags: flagBlocksPipeline}, command.Encode("HELLO", proto))
-	l.upstreams.flush(s)
+	l.flush(s)
 }

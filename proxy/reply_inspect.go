@@ -71,7 +71,7 @@ func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
 
 // retryAfterRoleMismatch marks the current command for retry because its reply reports the wrong
 // role. If it cannot be resent, the client is closed when it leaves the upstream.
-func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
+func (l *loop) retryAfterRoleMismatch(u *upstream) {
 	s := u.session
 	if s.wait.attempts >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
 		s.ensureState().MarkUnknown()
@@ -82,7 +82,7 @@ func (l *replyHandler) retryAfterRoleMismatch(u *upstream) {
 	u.setState(upstreamDraining)
 	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
 	u.backend.counters.add(statRoleDenied, 1)
-	l.hold.backOff(s)
+	l.backOff(s)
 	s.pending.markForRetry()
 }
 

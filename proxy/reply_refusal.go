@@ -74,7 +74,7 @@ const maxRefusals = 10
 
 // handleRefusal marks the current command for retry if the node has refused it. It returns false if
 // frame is not a refusal or must be delivered to the client.
-func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
+func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 	s, backend, e := u.session, u.backend, u.session.pending.currentEntry()
 	switch {
 	case string(frame) != textUnblocked:
@@ -98,7 +98,7 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 		}
 		if s.state.InMulti() {
 			u.setState(upstreamDraining) // the node has aborted the transaction
-			l.hold.backOff(s)
+			l.backOff(s)
 		} else {
 			s.wait.notBefore = l.now.Add(noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
 		}
@@ -110,7 +110,7 @@ func (l *replyHandler) handleRefusal(u *upstream, frame []byte) bool {
 	}
 	u.setState(upstreamDraining)
 	backend.master.tracker.Doubt(u.view, "replied "+firstLine(frame))
-	l.hold.backOff(s)
+	l.backOff(s)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
 		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
 	}
@@ -145,7 +145,7 @@ const noReplicasRetryDelay = 50 * time.Millisecond
 
 // delayRetry schedules the refused commands to be resent to the same master after a delay. The node
 // has replied to every complete command that the session sent.
-func (l *replyHandler) delayRetry(s *session) {
+func (l *loop) delayRetry(s *session) {
 	p := s.pending
 	stateful := slices.ContainsFunc(p.entries[p.head:p.current], func(e pendingEntry) bool { return e.kind.Stateful() })
 	if stateful || p.currentStarted() {
@@ -162,14 +162,14 @@ func (l *replyHandler) delayRetry(s *session) {
 	}
 	s.setPhase(phaseRetryWait)
 	s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
-	l.hold.startWaiting(s)
+	l.startWaiting(s)
 }
 
 // resumeAfterRetryDelay resends the commands scheduled by delayRetry.
-func (l *replyHandler) resumeAfterRetryDelay(s *session) {
+func (l *loop) resumeAfterRetryDelay(s *session) {
 	s.setPhase(phaseAttached)
-	l.hold.cancelWaiting(s)
-	l.upstreams.flush(s)
-	l.hold.startWaitingIfSuspended(s) // the View may have been superseded in the meantime
+	l.cancelWaiting(s)
+	l.flush(s)
+	l.startWaitingIfSuspended(s) // the View may have been superseded in the meantime
 	l.scheduleRead(s)
 }

@@ -114,7 +114,7 @@ func (r syntheticReply) refuseReason() refuseReason {
 }
 
 // replySynthetic sends a synthetic reply, or queues it behind the session's pending commands.
-func (l *replyHandler) replySynthetic(s *session, r syntheticReply) {
+func (l *loop) replySynthetic(s *session, r syntheticReply) {
 	if s.state.InMulti() {
 		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
 		// refused command, so the transaction is replayed, with the refusal, on a new connection.

@@ -8,17 +8,11 @@ import (
 	"holdfast/resp"
 )
 
-// requestHandler parses and accepts client commands.
-type requestHandler struct {
-	*loop
-	fastPathCount int // commands accepted by acceptFastPath whose bytes commitFastPath has not appended to pendingQueue.log yet
-}
-
 // processInput handles data from a client. buf[:at] has already been scanned. Whatever cannot be
 // accepted yet is buffered. Plain commands, the vast majority, are accepted in runs on the fast
 // path.
-func (l *requestHandler) processInput(s *session, buf []byte, at int) {
-	if s.listener.readsReplicas && l.replicas.tryRoute(s, buf) {
+func (l *loop) processInput(s *session, buf []byte, at int) {
+	if s.listener.readsReplicas && l.routeToReplica(s, buf) {
 		return
 	}
 	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
@@ -69,7 +63,7 @@ func (l *requestHandler) processInput(s *session, buf []byte, at int) {
 
 // fastPathTable returns the command table if the session's plain commands can take the fast path,
 // and nil otherwise.
-func (l *requestHandler) fastPathTable(s *session) *command.Table {
+func (l *loop) fastPathTable(s *session) *command.Table {
 	u := s.upstream
 	if s.sharedState() == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
 		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
@@ -81,12 +75,12 @@ func (l *requestHandler) fastPathTable(s *session) *command.Table {
 
 // acceptFastPath accepts a plain command, or returns false if it needs the slow path.
 // commitFastPath stores its bytes later.
-func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
+func (l *loop) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
 	if s.in.scanner.Inline() {
 		return false
 	}
 	r := t.FastPathRoute(resp.Name(frame))
-	if r == nil || r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
+	if r == nil || r.Writes && s.listener.guardsWrites && !l.mayWrite(s) {
 		return false
 	}
 	if s.pending == nil {
@@ -94,7 +88,7 @@ func (l *requestHandler) acceptFastPath(s *session, t *command.Table, frame []by
 	}
 	s.recordRouted(r)
 	s.pending.appendEntry(pendingEntry{size: uint32(len(frame))})
-	l.fastPathCount++
+	l.fastAccepted++
 	return true
 }
 
@@ -108,35 +102,35 @@ func (s *session) recordRouted(r *command.Route) {
 
 // commitFastPath appends the bytes of the commands accepted by acceptFastPath to the session's
 // pending queue.
-func (l *requestHandler) commitFastPath(s *session, cmds []byte) {
-	if l.fastPathCount > 0 {
+func (l *loop) commitFastPath(s *session, cmds []byte) {
+	if l.fastAccepted > 0 {
 		s.pending.appendBytes(cmds)
-		s.countAccepted(l.fastPathCount)
-		l.fastPathCount = 0
+		s.countAccepted(l.fastAccepted)
+		l.fastAccepted = 0
 	}
 }
 
 // forward flushes the accepted commands. If the upstream can no longer be written to and has no
 // replies left for the session, the session leaves it.
-func (l *requestHandler) forward(s *session) {
+func (l *loop) forward(s *session) {
 	if s.listener.readsReplicas {
-		l.replicas.queryMasterOffset(s)
+		l.queryMasterOffset(s)
 	}
 	if s.pending != nil {
 		l.startStopwatch(s)
 	}
-	l.upstreams.flush(s)
+	l.flush(s)
 	if u := s.upstream; u != nil && u.state >= upstreamDraining && u.isDrainedFor(s) {
-		l.replies.leaveUpstream(s)
+		l.leaveUpstream(s)
 	}
 	if s.phase == phaseWaiting || s.phase == phaseDialing {
-		l.hold.startWaiting(s)
+		l.startWaiting(s)
 	}
 }
 
 // handleRequest handles one complete request. It returns false if the request must wait or the session
 // is closed.
-func (l *requestHandler) handleRequest(s *session, frame []byte) bool {
+func (l *loop) handleRequest(s *session, frame []byte) bool {
 	mode := s.in.partial
 	s.in.partial = partialBuffered
 	switch {
@@ -152,7 +146,7 @@ func (l *requestHandler) handleRequest(s *session, frame []byte) bool {
 }
 
 // handlePartial buffers an incomplete request, or starts streaming it if it is large.
-func (l *requestHandler) handlePartial(s *session, partial []byte) {
+func (l *loop) handlePartial(s *session, partial []byte) {
 	switch {
 	case len(partial) == 0 || s.in.partial == partialDiscarded:
 	case s.in.partial == partialStreamed:
@@ -175,7 +169,7 @@ var errUnauthenticatedBulk = errors.New("Protocol error: unauthenticated bulk le
 // handleLarge starts streaming a command that is too large to buffer, or defers it until there is
 // an upstream. A command that changes the connection state is buffered up to limits.replay_bytes,
 // because holdfast must see all of it.
-func (l *requestHandler) handleLarge(s *session, partial []byte) {
+func (l *loop) handleLarge(s *session, partial []byte) {
 	r := s.backend.master.route(partial)
 	stateful := r.Kind.Stateful()
 	if stateful && len(partial) <= l.proxy.replayBytes {
@@ -183,27 +177,27 @@ func (l *requestHandler) handleLarge(s *session, partial []byte) {
 		return
 	}
 	if s.usesSharedPool() {
-		l.placement.pin(s, command.PinLarge, sessionKey(s))
+		l.pin(s, command.PinLarge, sessionKey(s))
 	}
 	if s.upstream != nil && s.backend.master.tracker.View() != s.upstream.view {
 		s.upstream.setState(upstreamSuspended) // the task that announces the new View has not run yet
 	}
-	unreplicated := r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s)
+	unreplicated := r.Writes && s.listener.guardsWrites && !l.mayWrite(s)
 	switch {
 	case s.in.stalled || (stateful || unreplicated) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
 		s.in.partial = partialDeferred
 		l.bufferPartial(s, partial)
 		if s.phase == phaseIdle {
-			l.hold.requestUpstream(s)
+			l.requestUpstream(s)
 		}
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
 		s.in.partial = partialDiscarded
 		s.countAccepted(1)
-		l.replies.replySynthetic(s, replyStateTooLarge)
+		l.replySynthetic(s, replyStateTooLarge)
 	case unreplicated:
 		s.in.partial = partialDiscarded
 		s.countAccepted(1)
-		l.replies.replySynthetic(s, replyUnreplicated)
+		l.replySynthetic(s, replyUnreplicated)
 	default:
 		s.in.partial = partialStreamed
 		k := command.Plain
@@ -222,14 +216,14 @@ func (l *requestHandler) handleLarge(s *session, partial []byte) {
 }
 
 // bufferPartial buffers an incomplete request.
-func (l *requestHandler) bufferPartial(s *session, partial []byte) {
+func (l *loop) bufferPartial(s *session, partial []byte) {
 	s.in.buf = l.buffers.appendTo(s.in.buf, partial)
 	s.in.scanned = len(s.in.buf)
 }
 
 // handleCommand accepts one command, and either replies to it or queues it. It returns false if the
 // command must wait.
-func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
+func (l *loop) handleCommand(s *session, frame []byte) bool {
 	if s.in.stalled || s.pending == nil && s.midReply() {
 		s.in.stall()
 		return false
@@ -242,26 +236,26 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 	case k == command.HTTP:
 		return l.rejectHTTP(s)
 	case !s.auth.authenticated:
-		return l.local.handleUnauthenticated(s, k, frame)
+		return l.handleUnauthenticated(s, k, frame)
 	case s.in.abort.active():
 		l.abortCommand(s, r)
 		return s.phase != phaseClosed
 	}
-	if r.Writes && s.listener.guardsWrites && !l.replies.mayWrite(s) {
+	if r.Writes && s.listener.guardsWrites && !l.mayWrite(s) {
 		if s.stallIfPending() { // a pending MULTI would make this command part of a transaction
 			return false
 		}
 		s.countAccepted(1)
-		l.replies.replySynthetic(s, replyUnreplicated)
+		l.replySynthetic(s, replyUnreplicated)
 		return s.phase != phaseClosed
 	}
-	if handled, ok := l.local.tryHandle(s, k, frame); handled {
+	if handled, ok := l.tryHandle(s, k, frame); handled {
 		return ok
 	}
 	switch {
 	case r.Kills && s.usesSharedPool() && sessionKey(s).db != 0:
-		return l.local.handleScriptKill(s, frame)
-	case !l.placement.ensureUpstream(s, r, frame):
+		return l.handleScriptKill(s, frame)
+	case !l.ensureUpstream(s, r, frame):
 		return false
 	case r.Lasts && s.pending.hasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too
@@ -282,7 +276,7 @@ func (l *requestHandler) handleCommand(s *session, frame []byte) bool {
 }
 
 // handleSpecial is the part of handleCommand for commands whose kind is not command.Plain.
-func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte) bool {
+func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 	blocksPipeline := false
 	switch k {
 	case command.Replication:
@@ -290,7 +284,7 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 			return false
 		}
 		s.countAccepted(1)
-		l.replies.replySynthetic(s, replyReplicationDenied)
+		l.replySynthetic(s, replyReplicationDenied)
 		return true
 	case command.Auth, command.Hello, command.Reset:
 		// Since 7.2, Redis does not reply to a failed AUTH while other replies are pending, so
@@ -298,11 +292,11 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 		if s.stallIfPending() {
 			return false
 		}
-		if s.out.failoverNotified && command.LeavesRESP3(k, frame) && !l.local.notifyFailoverEnd(s) {
+		if s.out.failoverNotified && command.LeavesRESP3(k, frame) && !l.notifyFailoverEnd(s) {
 			return false
 		}
 		if s.listener.cfg.Password != "" && k != command.Reset {
-			return l.local.handleAuth(s, k, frame)
+			return l.handleAuth(s, k, frame)
 		}
 		blocksPipeline = true
 	case command.Monitor: // Redis does not reply to a second MONITOR
@@ -328,21 +322,21 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 		if (s.lastSend.writeUpstream != s.upstream || s.lastSend.multipleUpstreams) && s.stallIfPending() { // a MULTI may be in flight, and internal commands must stay out of it
 			return false
 		}
-		if l.local.handleWait(s, frame) {
+		if l.handleWait(s, frame) {
 			return true
 		}
 	case command.Watch:
-		if !s.state.InMulti() && !l.local.ensureTracking(s, frame) { // inside a MULTI, ensureTracking would switch upstreams and lose the WATCH
+		if !s.state.InMulti() && !l.ensureTracking(s, frame) { // inside a MULTI, ensureTracking would switch upstreams and lose the WATCH
 			return false
 		}
 	case command.Client:
-		if handled, ok := l.local.handleClientReply(s, frame); handled {
+		if handled, ok := l.handleClientReply(s, frame); handled {
 			return ok
 		}
-		if !l.local.ensureTracking(s, frame) {
+		if !l.ensureTracking(s, frame) {
 			return false
 		}
-		if frame, blocksPipeline = l.local.resolveClientIDs(s, frame); frame == nil {
+		if frame, blocksPipeline = l.resolveClientIDs(s, frame); frame == nil {
 			return false
 		}
 		if s.backend.master.role == config.RoleReplica {
@@ -356,15 +350,15 @@ func (l *requestHandler) handleSpecial(s *session, k command.Kind, frame []byte)
 // enqueueSpecial queues a command that handleSpecial has accepted, followed by any internal
 // commands that it needs. If blocksPipeline is set, the next command waits until this one is
 // answered.
-func (l *requestHandler) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPipeline bool) {
+func (l *loop) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPipeline bool) {
 	if l.enqueue(s, k, frame); blocksPipeline {
 		s.pending.last().flags |= flagBlocksPipeline
 	}
 	if s.state.ReceivesPushes() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
-		l.placement.enqueueInternal(s, cmdPing) // see handleMissingReply
+		l.enqueueInternal(s, cmdPing) // see handleMissingReply
 	}
 	if k == command.Client && s.sharedState() != nil {
-		l.placement.restoreLabel(s, frame)
+		l.restoreLabel(s, frame)
 	}
 }
 
@@ -376,13 +370,13 @@ var (
 
 // handleQuit replies to QUIT as Redis does and closes the session, once all earlier commands are
 // answered.
-func (l *requestHandler) handleQuit(s *session) bool {
+func (l *loop) handleQuit(s *session) bool {
 	if s.stallIfPending() {
 		return false
 	}
 	s.countAccepted(1)
 	s.backend.countAnswered(s, 1)
-	if !l.replies.sendLocalReply(s, "+OK\r\n") {
+	if !l.sendLocalReply(s, "+OK\r\n") {
 		return false
 	}
 	l.closeAfterFlush(s, closeNone)
@@ -391,7 +385,7 @@ func (l *requestHandler) handleQuit(s *session) bool {
 
 // rejectHTTP closes a client that sends an HTTP request, as Redis does (securityWarningCommand): a
 // web page may be using a browser to send commands.
-func (l *requestHandler) rejectHTTP(s *session) bool {
+func (l *loop) rejectHTTP(s *session) bool {
 	if s.stallIfPending() {
 		return false
 	}
@@ -404,7 +398,7 @@ func (l *requestHandler) rejectHTTP(s *session) bool {
 }
 
 // enqueue queues a command for the upstream.
-func (l *requestHandler) enqueue(s *session, k command.Kind, cmd []byte) {
+func (l *loop) enqueue(s *session, k command.Kind, cmd []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
@@ -422,7 +416,7 @@ func (s *session) ensureState() *command.State {
 
 // onProtocolError handles a malformed request as Redis does: once all earlier commands are
 // answered, the client gets Redis' error text and is closed.
-func (l *requestHandler) onProtocolError(s *session, err error) {
+func (l *loop) onProtocolError(s *session, err error) {
 	s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
 	s.in.setEOF()
 	s.closure.protocolErr = err
@@ -433,19 +427,19 @@ func (l *requestHandler) onProtocolError(s *session, err error) {
 		s.backend.countCut(s, 1)
 		s.upstream.setState(upstreamDraining)
 	} else {
-		l.upstreams.flush(s)
+		l.flush(s)
 	}
 	switch {
 	case s.phase == phaseClosed:
 	case s.pending == nil || s.pending.empty():
-		l.replies.sendSyntheticReplies(s)
+		l.sendSyntheticReplies(s)
 	default:
 		l.scheduleRead(s) // see discardInput
 	}
 }
 
 // sendProtocolError sends the error recorded by onProtocolError and closes the session.
-func (l *requestHandler) sendProtocolError(s *session) {
+func (l *loop) sendProtocolError(s *session) {
 	if s.closure.closing {
 		return
 	}
@@ -455,7 +449,7 @@ func (l *requestHandler) sendProtocolError(s *session) {
 	if pe, ok := s.closure.protocolErr.(*resp.ProtocolError); ok {
 		text = pe.Text()
 	}
-	if l.replies.sendLocalReply(s, text) {
+	if l.sendLocalReply(s, text) {
 		l.closeAfterFlush(s, closeNone)
 	}
 }

@@ -70,10 +70,10 @@ func (s *session) recordAborted(k command.Kind, mayChangeState bool) {
 }
 
 // abortCommand refuses a command that has just been read.
-func (l *requestHandler) abortCommand(s *session, r command.Route) {
+func (l *loop) abortCommand(s *session, r command.Route) {
 	s.countAccepted(1)
 	s.recordAborted(r.Kind, r.Lasts)
-	l.replies.replySynthetic(s, s.in.abort.reply)
+	l.replySynthetic(s, s.in.abort.reply)
 	if s.in.abort == (pipelineAbort{reply: replyPipelineAborted}) && s.in.backlog.size == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
 		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
@@ -81,7 +81,7 @@ func (l *requestHandler) abortCommand(s *session, r command.Route) {
 
 // updatePipelineAbort decides whether the abort continues, after all input read so far has been
 // refused.
-func (l *requestHandler) updatePipelineAbort(s *session) {
+func (l *loop) updatePipelineAbort(s *session) {
 	switch abort := &s.in.abort; {
 	case !abort.active() || s.closure.closing || s.phase == phaseClosed:
 		return
@@ -92,11 +92,11 @@ func (l *requestHandler) updatePipelineAbort(s *session) {
 			abort.reply = replyPipelineAborted
 		}
 	case abort.stateLost || abort.multi == multiOnly:
-		if l.hold.finishWaiting(s); !s.stallIfPending() { // otherwise close after the pending errors are sent
-			l.hold.discardInputAndClose(s, closeStateLost)
+		if l.finishWaiting(s); !s.stallIfPending() { // otherwise close after the pending errors are sent
+			l.discardInputAndClose(s, closeStateLost)
 		}
 	default:
 		*abort = pipelineAbort{}
 	}
-	l.hold.finishWaiting(s)
+	l.finishWaiting(s)
 }

@@ -105,7 +105,7 @@ func TestRefusedExecDiscardsReplayedTransaction(t *testing.T) {
 	env.switchMaster(b.Addr())
 	c.sendCommand("EXEC")
 	env.awaitCommand(b, "MULTI")
-	env.proxy.forEachSession(func(l *loop, s *session) { l.hold.rejectWaiting(s, replyHoldFull) })
+	env.proxy.forEachSession(func(l *loop, s *session) { l.rejectWaiting(s, replyHoldFull) })
 	c.expectPrefix("-MASTERDOWN ")
 	c.sendCommand("INCR", "n")
 	gate.open()

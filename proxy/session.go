@@ -54,7 +54,7 @@ type waitState struct {
 	dialSeq   uint32      // sequence number of its current dial request
 	attempts  int         // consecutive attempts that ended in a refusal or a lost connection; see backOff
 	pool      *sharedPool // the shared pool that lists it as a waiter
-	heldBytes int         // its share of holdManager.heldBytes
+	heldBytes int         // its share of loop.heldBytes
 }
 
 // membership is a session's state as a member of a shared upstream.
@@ -160,9 +160,9 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	}
 	switch {
 	case lis.tunnel:
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	case s.auth.authenticated && s.backend.view.Serving() && len(s.backend.sharedPools) > 0:
-		l.hold.ensureAuthProbed(s) // check access as of now, even if the first command comes later
+		l.ensureAuthProbed(s) // check access as of now, even if the first command comes later
 	}
 	if conn.tls != nil {
 		l.ensureTLSBuffer()
@@ -183,8 +183,8 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 	}
 	s.backend.counters.addClosed(reason)
 	s.setPin(command.PinNone)
-	l.replies.detach(s)
-	l.replies.dropPending(s)
+	l.detach(s)
+	l.dropPending(s)
 	if s.tls != nil && len(s.out.buf) == 0 {
 		s.tls.sendCloseNotify(s.fd)
 	}
@@ -195,9 +195,9 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 // unregisterSession removes a session from the loop's lists and counters. The caller is responsible
 // for its descriptor.
 func (l *loop) unregisterSession(s *session) {
-	l.hold.cancelWaiting(s)
-	l.hold.dropBacklog(s)
-	l.replicas.abandonBatch(s)
+	l.cancelWaiting(s)
+	l.dropBacklog(s)
+	l.abandonBatch(s)
 	s.setPhase(phaseClosed)
 	l.releasePending(s)
 	l.outputBytes -= s.out.size()
@@ -217,7 +217,7 @@ func (l *loop) closeAfterFlush(s *session, reason closeReason) {
 	if reason == closeNone && s.out.writeClosed {
 		reason = closeClientGone
 	}
-	l.replies.detach(s) // no further reply may be delivered
+	l.detach(s) // no further reply may be delivered
 	s.closure.closing, s.closure.reason = true, reason
 	if len(s.out.buf) == 0 && s.out.unconfirmed == nil {
 		l.closeSession(s, reason)

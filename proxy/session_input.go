@@ -45,9 +45,9 @@ const (
 const maxInFlight = 1 << 20
 
 // onClientEvent handles an event on a client's socket.
-func (l *requestHandler) onClientEvent(s *session, ev uint32) {
+func (l *loop) onClientEvent(s *session, ev uint32) {
 	if ev&sys.EventWrite != 0 && len(s.out.buf) > 0 {
-		if !l.replies.flushClient(s) {
+		if !l.flushClient(s) {
 			return
 		}
 	}
@@ -55,7 +55,7 @@ func (l *requestHandler) onClientEvent(s *session, ev uint32) {
 		return
 	}
 	if ev&sys.EventHangup != 0 {
-		l.replies.markWriteClosed(s)
+		l.markWriteClosed(s)
 	}
 	// The peer's close is a single edge-triggered event, so it must be recorded: while the session
 	// is not being read, nothing else reveals that the client is gone. Even after a reset, the
@@ -66,14 +66,14 @@ func (l *requestHandler) onClientEvent(s *session, ev uint32) {
 	switch {
 	case !s.in.peerClosed || s.phase == phaseClosed:
 	case s.isHeld():
-		l.hold.dropDisconnected(s)
+		l.dropDisconnected(s)
 	default:
 		s.propagateEOF()
 	}
 }
 
 // canRead reports whether more of the session's input may be handled.
-func (l *requestHandler) canRead(s *session) bool {
+func (l *loop) canRead(s *session) bool {
 	switch {
 	case s.closure.closing || s.in.eof || s.in.stalled || s.readPos.batch != nil || len(s.out.buf) > l.proxy.maxClientOutput() || s.isQuiescing(l.now):
 		return false
@@ -82,19 +82,19 @@ func (l *requestHandler) canRead(s *session) bool {
 	case s.phase == phaseAttached:
 		switch {
 		case !s.upstream.usable():
-			return l.replicas.canServeWithoutMaster(s)
+			return l.canServeWithoutMaster(s)
 		case s.upstream.writeBlocked || s.pending.hasRetries():
 			return false
 		case s.pending == nil:
 			return true
 		case s.sharedState() != nil:
-			return s.pending.len() < maxSharedInFlight && !l.upstreams.isSlowClient(s) && !s.upstream.shared.hasWaiter()
+			return s.pending.len() < maxSharedInFlight && !l.isSlowClient(s) && !s.upstream.shared.hasWaiter()
 		}
 		return s.pending.len() < maxInFlight
 	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.auth.authenticated:
-		return s.backend.view.Serving() && !s.needsAuthProbe() || l.replicas.canServeWithoutMaster(s)
+		return s.backend.view.Serving() && !s.needsAuthProbe() || l.canServeWithoutMaster(s)
 	default:
-		return !s.auth.authenticated || l.replicas.canServeWithoutMaster(s)
+		return !s.auth.authenticated || l.canServeWithoutMaster(s)
 	}
 }
 
@@ -114,12 +114,12 @@ func (in *clientInput) onSocketEmpty() {
 }
 
 // resume continues a session whose read was deferred.
-func (l *requestHandler) resume(s *session) {
+func (l *loop) resume(s *session) {
 	if s.phase == phaseClosed {
 		return
 	}
 	if s.upstream != nil && s.upstream.readPending {
-		l.upstreams.readUpstream(s.upstream)
+		l.readUpstream(s.upstream)
 		if s.phase == phaseClosed {
 			return
 		}
@@ -127,7 +127,7 @@ func (l *requestHandler) resume(s *session) {
 	if len(s.in.buf) > 0 && (s.in.scanned < len(s.in.buf) || s.in.partial == partialDeferred) {
 		if !l.canRead(s) {
 			l.deferRead(s)
-			l.hold.fillBacklog(s)
+			l.fillBacklog(s)
 			return
 		}
 		in, scanned := s.in.buf, s.in.scanned
@@ -143,7 +143,7 @@ func (l *requestHandler) resume(s *session) {
 }
 
 // readOrDiscard reads any available input from the client, or discards it after a protocol error.
-func (l *requestHandler) readOrDiscard(s *session) {
+func (l *loop) readOrDiscard(s *session) {
 	switch {
 	case s.in.mayHaveMore:
 		l.read(s, s.in.peerClosed)
@@ -151,17 +151,17 @@ func (l *requestHandler) readOrDiscard(s *session) {
 		l.discardInput(s)
 	}
 	l.updatePipelineAbort(s)
-	l.hold.cancelWaitingIfNoInput(s)
+	l.cancelWaitingIfNoInput(s)
 }
 
 // read reads and handles a client's input, one buffer per round, so that a client that sends
 // continuously cannot starve others.
-func (l *requestHandler) read(s *session, untilEOF bool) {
+func (l *loop) read(s *session, untilEOF bool) {
 	for s.phase != phaseClosed {
 		if !l.canRead(s) {
 			l.readAhead(s)
 			l.deferRead(s)
-			l.hold.fillBacklog(s)
+			l.fillBacklog(s)
 			return
 		}
 		if s.in.scanned < len(s.in.buf) {
@@ -170,7 +170,7 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 		}
 		start := min(len(s.in.buf), readBufferSize/2)
 		chunk := l.buf[start:]
-		n, full, errno := l.hold.readClient(s, chunk[:min(len(chunk), l.readSize(s))])
+		n, full, errno := l.readClient(s, chunk[:min(len(chunk), l.readSize(s))])
 		if errno == syscall.EAGAIN {
 			s.stopwatch.resetIfNoCommand(s.stats.commands)
 			s.in.mayHaveMore = false
@@ -178,7 +178,7 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 		}
 		if n == 0 {
 			if errno != 0 {
-				l.replies.markWriteClosed(s)
+				l.markWriteClosed(s)
 			}
 			l.onClientEOF(s)
 			return
@@ -188,7 +188,7 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 			l.rejectProxyHeader(s)
 			return
 		case s.listener.tunnel:
-			l.upstreams.forwardTunnel(s, chunk)
+			l.forwardTunnel(s, chunk)
 		case !l.extendPartial(s, chunk):
 			buf, scanned := l.buf[:start+n], s.in.scanned
 			if len(s.in.buf) > start {
@@ -216,7 +216,7 @@ func (l *requestHandler) read(s *session, untilEOF bool) {
 // extendPartial appends chunk to a long buffered command if the command is still incomplete
 // afterwards, and reports whether it did. processInput would copy and examine the buffered part
 // again for every chunk, however small.
-func (l *requestHandler) extendPartial(s *session, chunk []byte) bool {
+func (l *loop) extendPartial(s *session, chunk []byte) bool {
 	limit := maxBufferedCommand
 	if len(s.in.buf) > limit {
 		limit = l.proxy.replayBytes
@@ -237,12 +237,12 @@ func (l *requestHandler) extendPartial(s *session, chunk []byte) bool {
 // readAhead buffers up to limits.replay_bytes of input behind a command that may block, in order to
 // notice when the client disconnects. Redis does the same, so that it does not pop an element for a
 // client that is gone.
-func (l *requestHandler) readAhead(s *session) {
+func (l *loop) readAhead(s *session) {
 	if !s.in.stalled || s.in.eof || !s.mayBeBlocked() {
 		return
 	}
 	for len(s.in.buf) < l.proxy.replayBytes {
-		n, _, errno := l.hold.readClient(s, l.buf)
+		n, _, errno := l.readClient(s, l.buf)
 		if n == 0 {
 			s.in.mayHaveMore = errno != syscall.EAGAIN
 			s.in.peerClosed = s.in.peerClosed || s.in.mayHaveMore
@@ -255,8 +255,8 @@ func (l *requestHandler) readAhead(s *session) {
 
 // discardInput discards the input that follows a malformed command while earlier commands are still
 // pending. This is needed to notice a disconnect, which arrives after all of the client's data.
-func (l *requestHandler) discardInput(s *session) {
-	l.hold.dropBacklog(s)
+func (l *loop) discardInput(s *session) {
+	l.dropBacklog(s)
 	for range 64 { // more than a socket can buffer; later data causes another event
 		n, _, errno := l.readFrom(s.fd, s.tls, l.buf)
 		if n == 0 {
@@ -268,7 +268,7 @@ func (l *requestHandler) discardInput(s *session) {
 }
 
 // readSize returns the maximum size of one read from a client.
-func (l *requestHandler) readSize(s *session) int {
+func (l *loop) readSize(s *session) int {
 	switch {
 	case !s.listener.shared || s.pin.reason != command.PinNone:
 		return len(l.buf) * 2 // the whole buffer
@@ -279,39 +279,39 @@ func (l *requestHandler) readSize(s *session) int {
 }
 
 // deferRead ensures that a session that cannot be read now is read later.
-func (l *requestHandler) deferRead(s *session) {
+func (l *loop) deferRead(s *session) {
 	if s.readPos.batch != nil {
 		return // it resumes when the batch is answered
 	}
 	switch s.phase {
 	case phaseIdle:
-		if s.needsAuthProbe() && s.backend.view.Serving() && l.hold.ensureAuthProbed(s) {
+		if s.needsAuthProbe() && s.backend.view.Serving() && l.ensureAuthProbed(s) {
 			l.scheduleRead(s)
 			return
 		}
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	case phaseWaiting, phaseDialing:
-		l.hold.startWaiting(s)
+		l.startWaiting(s)
 	case phaseAttached, phaseRetryWait:
 		switch u := s.upstream; {
 		case !u.usable() && !s.listener.tunnel && u.isDrainedFor(s):
-			l.replies.leaveUpstream(s)
+			l.leaveUpstream(s)
 		case u.shared == nil:
-			l.hold.startWaitingIfSuspended(s)
+			l.startWaitingIfSuspended(s)
 		case u.writeBlocked:
 			if !s.membership.parked {
 				s.membership.parked = true
 				u.shared.parked = append(u.shared.parked, s)
 			}
 		case u.throttled:
-			l.upstreams.scheduleUpstreamRead(u) // its client has more to send
+			l.scheduleUpstreamRead(u) // its client has more to send
 		}
 	}
 }
 
 // onClientEOF handles a client that has closed its side. As with Redis, the commands that it sent
 // are still executed and answered before the connection is closed.
-func (l *requestHandler) onClientEOF(s *session) {
+func (l *loop) onClientEOF(s *session) {
 	s.in.setEOF()
 	if s.pending == nil && !s.listener.tunnel {
 		l.closeAfterFlush(s, closeNone)
@@ -350,7 +350,7 @@ func (s *session) stallIfPending() bool {
 }
 
 // unstall resumes a stalled session.
-func (l *requestHandler) unstall(s *session) {
+func (l *loop) unstall(s *session) {
 	s.in.stalled = false
 	l.scheduleRead(s)
 }

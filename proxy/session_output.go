@@ -7,9 +7,6 @@ import (
 	"holdfast/proxy/internal/sys"
 )
 
-// replyHandler processes replies and writes them to clients.
-type replyHandler struct{ *loop }
-
 // clientOutput is the state of the replies to a client.
 type clientOutput struct {
 	buf                 []byte              // bytes that did not fit into the socket; encrypted if the client uses TLS
@@ -32,7 +29,7 @@ func (s *session) midReply() bool {
 }
 
 // send sends bytes to the client, in order. It returns false if the session is closed.
-func (l *replyHandler) send(s *session, p []byte) bool {
+func (l *loop) send(s *session, p []byte) bool {
 	if s.phase == phaseClosed {
 		return false // its descriptor may already belong to another session
 	}
@@ -50,7 +47,7 @@ func (l *replyHandler) send(s *session, p []byte) bool {
 }
 
 // writeOrBuffer is like send for bytes that do not await acknowledgement.
-func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
+func (l *loop) writeOrBuffer(s *session, p []byte) {
 	if len(p) == 0 {
 		return
 	}
@@ -71,7 +68,7 @@ func (l *replyHandler) writeOrBuffer(s *session, p []byte) {
 
 // writeClient writes to the client's socket and returns how many bytes of p were consumed. If the
 // client is gone, all of p is discarded, because its commands are still executed.
-func (l *replyHandler) writeClient(s *session, p []byte) (n int) {
+func (l *loop) writeClient(s *session, p []byte) (n int) {
 	n, errno := sys.Write(s.fd, p)
 	if errno != 0 && errno != syscall.EAGAIN {
 		l.markWriteClosed(s)
@@ -84,15 +81,15 @@ func (l *replyHandler) writeClient(s *session, p []byte) (n int) {
 
 // markWriteClosed records that the client cannot receive anything more. Its commands are still
 // executed as long as they make progress, which the periodic scan checks.
-func (l *replyHandler) markWriteClosed(s *session) {
+func (l *loop) markWriteClosed(s *session) {
 	if !s.out.writeClosed {
 		s.out.writeClosed, s.lastSend.at = true, l.now
-		l.hold.scheduleScan()
+		l.scheduleScan()
 	}
 }
 
 // flushClient writes the client's buffered output. It returns false if the session is closed.
-func (l *replyHandler) flushClient(s *session) bool {
+func (l *loop) flushClient(s *session) bool {
 	n := l.writeClient(s, s.out.buf)
 	l.outputBytes -= n
 	if n < len(s.out.buf) {
@@ -101,7 +98,7 @@ func (l *replyHandler) flushClient(s *session) bool {
 	}
 	s.out.buf = l.buffers.put(s.out.buf)
 	if b := s.readPos.batch; b != nil {
-		l.replicas.unthrottle(b.replica)
+		l.unthrottleReplica(b.replica)
 	}
 	if s.closure.closing && s.out.unconfirmed == nil {
 		l.closeSession(s, s.closure.reason)

@@ -8,9 +8,6 @@ import "holdfast/proxy/command"
 // commands are answered and its state is plain again. Pins are counted by reason, so that operators
 // can see when a shared listener stops sharing.
 
-// placement chooses a shared or an exclusive upstream for a session's next command.
-type placement struct{ *loop }
-
 // temporaryPinCommands is how many commands use an exclusive upstream after one that was unsuitable
 // for a shared upstream.
 const temporaryPinCommands = 64
@@ -40,7 +37,7 @@ func (s *session) pinReason(r command.Route) command.Pin {
 
 // ensureUpstream gives the session the kind of upstream that a command needs. It returns false if
 // the session must wait for it.
-func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bool {
+func (l *loop) ensureUpstream(s *session, r command.Route, frame []byte) bool {
 	if s.listener.shared {
 		if r.Writes && s.backend.pinWritesUsers != nil && s.backend.pinWritesUsers[sessionKey(s).user] {
 			s.pin.pinTemporarily(command.PinBlocking)
@@ -54,7 +51,7 @@ func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bo
 		}
 	}
 	if s.phase == phaseIdle {
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	}
 	return s.phase == phaseAttached && s.upstream.usable()
 }
@@ -62,11 +59,11 @@ func (l *placement) ensureUpstream(s *session, r command.Route, frame []byte) bo
 // switchLane moves a session without pending commands to the target lane, and away from a blocked
 // upstream. It returns false if the session must first wait for its replies. Other commands may
 // follow a client's script in the same lane.
-func (l *placement) switchLane(s *session, target lane) bool {
+func (l *loop) switchLane(s *session, target lane) bool {
 	switch {
 	case s.pending == nil:
 		if s.upstream != nil && (s.membership.lane != target || s.upstream.shouldAvoid(l.now)) {
-			l.replies.detach(s)
+			l.detach(s)
 		}
 		s.membership.lane = target
 	case target > s.membership.lane:
@@ -96,15 +93,15 @@ func (u *upstream) hasUnknownState() bool {
 
 // pinForClientCommand pins a session permanently, with the reason command.PinClient. The session
 // moves immediately or, if it has pending commands, with its next command.
-func (l *placement) pinForClientCommand(s *session) {
+func (l *loop) pinForClientCommand(s *session) {
 	s.pin.permanent = true
 	switch s.pin.pinTemporarily(command.PinClient); {
 	case s.pending != nil:
 	case s.pin.reason == command.PinNone:
 		l.pin(s, command.PinClient, sessionKey(s))
-		l.upstreams.flush(s)
+		l.flush(s)
 	default:
-		l.hold.requestUpstream(s) // it lost its exclusive upstream in a failover
+		l.requestUpstream(s) // it lost its exclusive upstream in a failover
 	}
 }
 
@@ -129,13 +126,13 @@ func (p *pendingQueue) pinOnSuccess(reason command.Pin) { p.last().arg = uint16(
 // session must wait for its replies or for the upstream. A spare that already has target, the key
 // that an AUTH or HELLO will produce, is also suitable, so a client library's first command needs
 // no new connection.
-func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
+func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 	if s.stallIfPending() {
 		return false
 	}
 	previous := s.upstream
-	if l.replies.detach(s); previous != nil {
-		l.upstreams.flushOrRetire(previous) // if now unused, it becomes a spare and is taken below
+	if l.detach(s); previous != nil {
+		l.flushOrRetire(previous) // if now unused, it becomes a spare and is taken below
 	}
 	s.setPin(reason)
 	k := sessionKey(s)
@@ -146,13 +143,13 @@ func (l *placement) pin(s *session, reason command.Pin, target poolKey) bool {
 	if l.takeSpare(s, k) {
 		return true
 	}
-	l.hold.requestUpstream(s)
+	l.requestUpstream(s)
 	return false
 }
 
 // returnToShared unpins a session that no longer needs its exclusive upstream, and releases that
 // upstream.
-func (l *placement) returnToShared(s *session) {
+func (l *loop) returnToShared(s *session) {
 	u := s.upstream
 	if u == nil || u.shared != nil || s.pin.reason == command.PinNone || s.pin.reason == command.PinMode || s.pin.permanent || s.pending != nil || !s.hasPlainState() ||
 		s.pin.remaining > 0 && (s.pin.remainingReason == command.PinBlocking || s.pin.remainingReason == command.PinClient) ||
@@ -163,7 +160,7 @@ func (l *placement) returnToShared(s *session) {
 	s.setPhase(phaseIdle)
 	s.setPin(command.PinNone)
 	if u.tainted {
-		l.upstreams.closeUpstream(u)
+		l.closeUpstream(u)
 	} else {
 		l.releaseAsSpare(u, s)
 	}

@@ -404,7 +404,7 @@ func TestExpiredPinLeavesUpstreamAsSpare(t *testing.T) {
 	neighbour.doExpect("$-1\r\n", "GET", "nothing")
 	c.doExpect(ok, "SELECT", "3") // replayed on each new upstream
 	closeSpares := func() {
-		env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
 	}
 	closeSpares()
 	gate := env.gateCommand(a, "SELECT", redistest.OK)

@@ -285,7 +285,7 @@ func TestDisconnectWhileDialingLeaksNoUpstream(t *testing.T) {
 	env.dial().doExpect(ok, "SET", "k", "v")
 	c := env.dial()
 	c.doExpect(ok, "SELECT", "5")
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
 	gate := env.gateCommand(a, "SELECT", redistest.OK)
 	env.awaitCommand(a, "SELECT") // the earlier SELECT
 	c.send(encodeCommand("GET k"))

@@ -92,13 +92,13 @@ var cmdOrderCheck = command.Encode("HELLO")
 // only once per tick because it has a cost: the session that carries the query has a pending
 // command until the reply arrives, which makes it harder to reroute around another client's slow
 // command.
-func (l *upstreamIO) sendOrderCheck(u *upstream) {
+func (l *loop) sendOrderCheck(u *upstream) {
 	sh, s := u.shared, u.shared.replyOrder.next()
 	if s == nil || !sh.repliedSinceCheck || sh.orderCheckOwner != nil || u.id == 0 || s.upstream != u || !u.usable() || s.pending.hasRetries() {
 		return
 	}
 	sh.repliedSinceCheck, sh.orderCheckOwner = false, s
-	l.placement.enqueueInternal(s, cmdOrderCheck)
+	l.enqueueInternal(s, cmdOrderCheck)
 	s.pending.last().flags |= flagOrderCheck
 	l.flush(s)
 }

@@ -86,7 +86,7 @@ func TestDetachSharedClearsParkedFlag(t *testing.T) {
 	u := &upstream{shared: &sharedState{}}
 	s := &session{upstream: u, membership: membership{queued: true, parked: true}}
 	u.shared.addMember(s)
-	new(loop).upstreams.detachShared(s, u)
+	new(loop).detachShared(s, u)
 	if s.membership.queued || s.membership.parked || len(u.shared.members) != 0 {
 		t.Errorf("queued = %v, parked = %v, %d members; want false, false, 0", s.membership.queued, s.membership.parked, len(u.shared.members))
 	}

@@ -54,7 +54,7 @@ func TestBusyErrorReachesClientsWaitingForUpstream(t *testing.T) {
 		c.doExpect(integer(1), "EVAL", "return 1", "0")
 	}
 	scriptClient.doExpect(integer(1), "EVAL", "return 1", "0")
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.placement.pruneSpares(l.backends[0], true) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
 	scriptClient.send(endlessScript)
 	direct := dialTo(t, node.Addr)
 	eventually(t, "a busy server", func() bool { return strings.HasPrefix(direct.do("PING"), "-BUSY ") })

@@ -73,12 +73,12 @@ func (u *upstream) shouldAvoid(now time.Time) bool {
 }
 
 // recordProgress records that a reply has arrived on a shared upstream.
-func (l *upstreamIO) recordProgress(u *upstream) {
+func (l *loop) recordProgress(u *upstream) {
 	u.shared.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
 }
 
 // watchShared adds a shared upstream to the watch list if it expects replies.
-func (l *upstreamIO) watchShared(u *upstream) {
+func (l *loop) watchShared(u *upstream) {
 	if !u.watched && !u.shared.replyOrder.empty() {
 		u.watched = true
 		l.watched = append(l.watched, u)
@@ -90,7 +90,7 @@ func (l *upstreamIO) watchShared(u *upstream) {
 const deliveryTimeout = time.Second
 
 // watchExclusive adds an exclusive upstream to the watch list after a write.
-func (l *upstreamIO) watchExclusive(u *upstream) {
+func (l *loop) watchExclusive(u *upstream) {
 	if !u.watched {
 		u.watched = true
 		l.watched = append(l.watched, u)
@@ -100,7 +100,7 @@ func (l *upstreamIO) watchExclusive(u *upstream) {
 
 // checkExclusive closes an exclusive upstream if it is blackholed. A node may take arbitrarily long
 // to reply to a command, but not to receive it.
-func (l *upstreamIO) checkExclusive(u *upstream) {
+func (l *loop) checkExclusive(u *upstream) {
 	if l.slots[u.fd].upstream != u || u.session == nil || u.session.pending == nil {
 		return
 	}
@@ -112,7 +112,7 @@ func (l *upstreamIO) checkExclusive(u *upstream) {
 	case l.now.Sub(u.lastReadAt) < deliveryTimeout:
 		l.watchExclusive(u)
 	case u.isBlackholed(since):
-		l.replies.onUpstreamLost(u, reasonBlackholed)
+		l.onUpstreamLost(u, reasonBlackholed)
 	case sys.Retransmits(u.fd) > 0:
 		l.watchExclusive(u)
 		l.probeIfSilent(u)
@@ -122,7 +122,7 @@ func (l *upstreamIO) checkExclusive(u *upstream) {
 }
 
 // checkWatched checks the upstreams on the watch list and handles those that have stalled.
-func (l *upstreamIO) checkWatched() {
+func (l *loop) checkWatched() {
 	for _, backend := range l.backends {
 		backend.writesPaused = false
 	}
@@ -138,8 +138,8 @@ func (l *upstreamIO) checkWatched() {
 		case !u.shared.isStalled(l.now):
 			l.sendOrderCheck(u)
 		case u.isBlackholed(u.shared.lastProgressAt):
-			l.placement.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
-			l.replies.onUpstreamLost(u, reasonBlackholed)
+			l.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
+			l.onUpstreamLost(u, reasonBlackholed)
 		default:
 			l.scheduleTick(tickInterval)
 			l.rerouteStalled(u)
@@ -153,7 +153,7 @@ const silenceThreshold = 100 * time.Millisecond
 
 // probeIfOverdue requests an immediate probe if a reply is overdue and the node is silent on all
 // connections.
-func (l *upstreamIO) probeIfOverdue(u *upstream) {
+func (l *loop) probeIfOverdue(u *upstream) {
 	if u.shared.isOverdue(l.now, silenceThreshold) {
 		l.probeIfSilent(u)
 	}
@@ -161,7 +161,7 @@ func (l *upstreamIO) probeIfOverdue(u *upstream) {
 
 // probeIfSilent asks the tracker to probe a node that has not replied on any connection recently.
 // It asks once per period of silence.
-func (l *upstreamIO) probeIfSilent(u *upstream) {
+func (l *loop) probeIfSilent(u *upstream) {
 	backend := u.backend
 	if l.now.Sub(backend.lastReplyAt) < silenceThreshold || backend.silenceReportedFor.Equal(backend.lastReplyAt) {
 		return
@@ -173,7 +173,7 @@ func (l *upstreamIO) probeIfSilent(u *upstream) {
 // rerouteStalled moves sessions to another upstream if they are waiting behind another session's
 // command and their own commands are safe to resend. While it is unknown whether only this
 // connection is blocked or the whole node is busy, a single session is moved to find out.
-func (l *upstreamIO) rerouteStalled(u *upstream) {
+func (l *loop) rerouteStalled(u *upstream) {
 	sh := u.shared
 	first := sh.replyOrder.next()
 	onlyThisConn := u.backend.lastReplyAt.Sub(sh.lastProgressAt) > stallThreshold
@@ -190,7 +190,7 @@ func (l *upstreamIO) rerouteStalled(u *upstream) {
 		if s.upstream != u || s == first || !s.pending.canResendAll(s.backend.master) {
 			continue
 		}
-		l.replies.recoverAndDetach(s)
+		l.recoverAndDetach(s)
 		// Internal commands are not resent. A session that had no others tells nothing about the node.
 		if !onlyThisConn && s.pending != nil {
 			sh.reroutedOneAt = sh.lastProgressAt

@@ -170,8 +170,8 @@ func TestReadBehindAnInternalCommandIsRerouted(t *testing.T) {
 	u := awaitWaiting(1)
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		s := u.shared.members[0] // the idle client joined first
-		l.placement.enqueueInternal(s, cmdOrderCheck)
-		l.upstreams.flush(s)
+		l.enqueueInternal(s, cmdOrderCheck)
+		l.flush(s)
 	})
 	awaitWaiting(2)
 	reader.sendCommand("GET", "k")

@@ -22,7 +22,7 @@ type sharedState struct {
 	parked         []*session    // not read until the socket is writable again
 	lastProgressAt time.Time     // when the last reply arrived, or the first command was written after an idle period
 	slowClient     *session      // a session that is not reading its replies
-	flushScheduled bool          // in upstreamIO.flushQueue
+	flushScheduled bool          // in loop.flushQueue
 	reroutedOneAt  time.Time     // lastProgressAt when a single session was last rerouted; see rerouteStalled
 	reroutedAllAt  time.Time     // lastProgressAt when all eligible sessions were last rerouted
 
@@ -54,7 +54,7 @@ const (
 
 // scheduleFlush schedules an upstream to be flushed at the end of the round. Everything queued by
 // then is written together, so that the node receives batches.
-func (l *upstreamIO) scheduleFlush(u *upstream) {
+func (l *loop) scheduleFlush(u *upstream) {
 	if !u.shared.flushScheduled {
 		u.shared.flushScheduled = true
 		l.flushQueue = append(l.flushQueue, u)
@@ -62,7 +62,7 @@ func (l *upstreamIO) scheduleFlush(u *upstream) {
 }
 
 // enqueueWriter records that a session has unsent commands.
-func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
+func (l *loop) enqueueWriter(s *session, u *upstream) {
 	if s.membership.queued || s.pending == nil || len(s.pending.unsent()) == 0 {
 		return
 	}
@@ -73,7 +73,7 @@ func (l *upstreamIO) enqueueWriter(s *session, u *upstream) {
 }
 
 // flushQueued calls flushOrRetire for the upstreams scheduled in this round.
-func (l *upstreamIO) flushQueued() {
+func (l *loop) flushQueued() {
 	for len(l.flushQueue) > 0 {
 		u := l.flushQueue[len(l.flushQueue)-1]
 		l.flushQueue = l.flushQueue[:len(l.flushQueue)-1]
@@ -83,7 +83,7 @@ func (l *upstreamIO) flushQueued() {
 
 // flushOrRetire writes the queued commands, and retires the upstream if no session needs it any
 // more.
-func (l *upstreamIO) flushOrRetire(u *upstream) {
+func (l *loop) flushOrRetire(u *upstream) {
 	sh := u.shared
 	if sh == nil {
 		return
@@ -93,10 +93,10 @@ func (l *upstreamIO) flushOrRetire(u *upstream) {
 	l.watchShared(u)
 	l.holdPartialWriter(u)
 	if !u.usable() && sh.replyOrder.empty() && len(sh.members) > 0 {
-		u.forEachMember(l.replies.leaveUpstream)
+		u.forEachMember(l.leaveUpstream)
 	}
 	if sh.leaseFor != nil {
-		l.placement.leaseWhenIdle(u)
+		l.leaseWhenIdle(u)
 		return
 	}
 	if len(sh.members) == 0 && (!u.usable() || sh.replyOrder.empty() && len(sh.orphanedBytes) == 0) && !l.offerToWaiters(u) {
@@ -107,13 +107,13 @@ func (l *upstreamIO) flushOrRetire(u *upstream) {
 // holdPartialWriter starts the hold timer of a client whose command was only partially written when
 // the View was superseded, unless it expects earlier replies. The node can only answer that command
 // if the same server process serves again.
-func (l *upstreamIO) holdPartialWriter(u *upstream) {
+func (l *loop) holdPartialWriter(u *upstream) {
 	if u.usable() || len(u.shared.writers) == 0 {
 		return
 	}
 	w := u.shared.writers[0] // only the first can be partially written
 	if w.valid(u) && len(w.session.pending.partialRemainder()) > 0 && !w.session.pending.currentFullySent() {
-		l.hold.startWaiting(w.session)
+		l.startWaiting(w.session)
 	}
 }
 
@@ -142,7 +142,7 @@ func (sh *sharedState) removeMember(s *session) {
 
 // flushShared writes the unsent commands of all writers in batches. Unwritten bytes stay with their
 // session, so that it is always known what was sent.
-func (l *upstreamIO) flushShared(u *upstream) {
+func (l *loop) flushShared(u *upstream) {
 	sh := u.shared
 	for !u.writeBlocked && u.usable() && (len(sh.writers) > 0 || len(sh.orphanedBytes) > 0 || len(u.unsentRecord) > 0) {
 		n, ok := 0, true
@@ -157,13 +157,13 @@ func (l *upstreamIO) flushShared(u *upstream) {
 }
 
 // buildWriteBatch copies unsent bytes into the write buffer until it, or one TLS record, is full.
-func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
-	capacity := cap(l.out)
+func (l *loop) buildWriteBatch(u *upstream) []byte {
+	capacity := cap(l.writeBuf)
 	if u.tls != nil {
 		capacity = maxTLSRecordSize
 	}
 	orphaned := u.shared.orphanedBytes
-	out := append(l.out[:0], orphaned[:min(len(orphaned), capacity)]...)
+	out := append(l.writeBuf[:0], orphaned[:min(len(orphaned), capacity)]...)
 	for _, w := range u.shared.writers {
 		if len(out) == capacity {
 			break
@@ -177,7 +177,7 @@ func (l *upstreamIO) buildWriteBatch(u *upstream) []byte {
 }
 
 // accountWritten attributes n written bytes to the sessions that they came from.
-func (l *upstreamIO) accountWritten(u *upstream, n int) {
+func (l *loop) accountWritten(u *upstream, n int) {
 	sh := u.shared
 	if sh.replyOrder.empty() {
 		sh.lastProgressAt = l.now
@@ -213,7 +213,7 @@ func (l *upstreamIO) accountWritten(u *upstream, n int) {
 
 // detachShared removes a session from a shared upstream. A partially written command must still be
 // completed, or the node would read the next command as the rest of it.
-func (l *upstreamIO) detachShared(s *session, u *upstream) {
+func (l *loop) detachShared(s *session, u *upstream) {
 	s.membership.queued, s.membership.parked = false, false // invalidates its entries in writers and parked
 	u.shared.finishOrderCheck(s)
 	if s.pending != nil {
@@ -230,7 +230,7 @@ func (l *upstreamIO) detachShared(s *session, u *upstream) {
 }
 
 // unpark resumes the sessions that were not read while the socket was full.
-func (l *upstreamIO) unpark(u *upstream) {
+func (l *loop) unpark(u *upstream) {
 	l.scheduleFlush(u)
 	for i, s := range u.shared.parked {
 		u.shared.parked[i], s.membership.parked = nil, false
@@ -241,7 +241,7 @@ func (l *upstreamIO) unpark(u *upstream) {
 
 // handleSharedReplies is handleReplies for a shared upstream. Each reply goes to the next session
 // in replyOrder. Consecutive replies for one session are sent together.
-func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
+func (l *loop) handleSharedReplies(u *upstream, buf []byte, at int) {
 	sh := u.shared
 	runStart, pos := 0, 0
 	var recipient *session
@@ -251,7 +251,7 @@ func (l *upstreamIO) handleSharedReplies(u *upstream, buf []byte, at int) {
 		at += n
 		if err != nil {
 			l.deliver(u, recipient, buf[runStart:pos])
-			l.replies.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
+			l.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
 			return
 		}
 		if !done {
@@ -306,7 +306,7 @@ func (u *upstream) canUseFastPath(s *session) bool {
 
 // completeFastPath completes a plain command that is not followed by a synthetic reply. It returns
 // false if the reply needs the slow path.
-func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
+func (l *loop) completeFastPath(u *upstream, p *pendingQueue) bool {
 	switch u.scanner.Type() {
 	case '$', '+', ':':
 	case '-':
@@ -323,30 +323,30 @@ func (l *upstreamIO) completeFastPath(u *upstream, p *pendingQueue) bool {
 		return false
 	}
 	p.pop()
-	l.fastPathCount++
+	l.fastAnswered++
 	return true
 }
 
 // countFastPath counts the commands of s that completeFastPath has completed.
-func (l *upstreamIO) countFastPath(u *upstream, s *session) {
-	if l.fastPathCount > 0 {
+func (l *loop) countFastPath(u *upstream, s *session) {
+	if l.fastAnswered > 0 {
 		s.wait.attempts = 0
 		l.recordProgress(u)
-		s.backend.countAnswered(s, l.fastPathCount)
-		l.fastPathCount = 0
+		s.backend.countAnswered(s, l.fastAnswered)
+		l.fastAnswered = 0
 	}
 }
 
 // deliver sends replies to a session and resumes whatever was waiting for them.
-func (l *upstreamIO) deliver(u *upstream, s *session, p []byte) {
+func (l *loop) deliver(u *upstream, s *session, p []byte) {
 	l.countFastPath(u, s)
-	if s == nil || s.upstream != u || !l.replies.send(s, p) || !l.replies.sendSyntheticReplies(s) || s.upstream != u {
+	if s == nil || s.upstream != u || !l.send(s, p) || !l.sendSyntheticReplies(s) || s.upstream != u {
 		return
 	}
 	l.pinIfSlow(u, s)
 	switch {
 	case (!u.usable() || s.pending.hasRetries()) && u.isDrainedFor(s):
-		l.replies.retryRefused(s)
+		l.retryRefused(s)
 	case len(s.in.buf) > s.in.scanned:
 		if s.pending.belowLowWater() {
 			l.scheduleRead(s)
@@ -358,7 +358,7 @@ func (l *upstreamIO) deliver(u *upstream, s *session, p []byte) {
 
 // handleSharedPartialReply buffers the start of an incomplete reply. A large reply is streamed
 // instead, and its client's next commands use an exclusive upstream.
-func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
+func (l *loop) handleSharedPartialReply(u *upstream, partial []byte) {
 	if !u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil {
 		l.scheduleFlush(u)
 	}
@@ -381,29 +381,29 @@ func (l *upstreamIO) handleSharedPartialReply(u *upstream, partial []byte) {
 			partial = l.startStreamedReply(u, partial)
 		}
 	}
-	if u.streamMode == streamReply && s.upstream == u && l.replies.send(s, partial) {
+	if u.streamMode == streamReply && s.upstream == u && l.send(s, partial) {
 		l.pinIfSlow(u, s)
 	}
 }
 
 // onStrayReply closes an upstream that has sent an unexpected reply, because later replies can no
 // longer be matched to sessions.
-func (l *upstreamIO) onStrayReply(u *upstream, frame []byte) {
-	l.replies.reportUnexpectedReply(u, frame, "closing the shared connection")
-	l.replies.onUpstreamLost(u, "sent a reply that matches no command")
+func (l *loop) onStrayReply(u *upstream, frame []byte) {
+	l.reportUnexpectedReply(u, frame, "closing the shared connection")
+	l.onUpstreamLost(u, "sent a reply that matches no command")
 }
 
 // onSharedLost recovers the pending commands of all members. expected is set if the upstream was
 // already unusable.
-func (l *upstreamIO) onSharedLost(u *upstream, expected bool) {
+func (l *loop) onSharedLost(u *upstream, expected bool) {
 	first := u.shared.replyOrder.next()
 	u.forEachMember(func(s *session) {
 		if !expected && s.pending.awaitsSharedReply() {
-			if l.hold.backOff(s); s == first || s.wait.attempts > 1 {
+			if l.backOff(s); s == first || s.wait.attempts > 1 {
 				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what broke the connection
 			}
 		}
-		l.replies.leaveUpstream(s)
+		l.leaveUpstream(s)
 	})
 	u.shared.replyOrder = replyOrder{}
 	l.scheduleFlush(u)

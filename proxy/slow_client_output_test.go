@@ -133,9 +133,9 @@ func TestClosingSlowClientUnthrottlesSharedUpstream(t *testing.T) {
 	env.dial().sendCommand("GET", "large")
 	eventually(t, "the upstream to be throttled", func() (throttled bool) {
 		env.forEachSharedUpstream(func(u *upstream) {
-			if l := env.proxy.loops[0]; u.throttled && !slices.Contains(l.upstreams.readQueue, u) {
+			if l := env.proxy.loops[0]; u.throttled && !slices.Contains(l.readQueue, u) {
 				throttled = true
-				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.upstreams.readQueue, u) {
+				if l.closeSession(u.shared.slowClient, closeKilled); !slices.Contains(l.readQueue, u) {
 					t.Error("the upstream is not read after its slow client was closed")
 				}
 			}

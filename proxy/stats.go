@@ -138,7 +138,7 @@ type memoryUsage struct {
 func (l *loop) publishStats() {
 	if l.usage.updatePending.CompareAndSwap(false, true) {
 		l.post(func(l *loop) {
-			l.usage.heldBytes.Store(int64(l.hold.heldBytes))
+			l.usage.heldBytes.Store(int64(l.heldBytes))
 			l.usage.outputBytes.Store(int64(l.outputBytes))
 			l.usage.retainedBytes.Store(int64(l.retainedBytes))
 			for _, backend := range l.backends {

@@ -156,6 +156,6 @@ func commandDisplayName(t *command.Table, cmd []byte) string {
 // Kill closes the client with this id and reports whether there was one. It is safe for
 // concurrent use.
 func (p *Proxy) Kill(id uint64) (found bool) {
-	p.loopForClient(id).runSync(func(l *loop) { found = l.local.killClient(id) })
+	p.loopForClient(id).runSync(func(l *loop) { found = l.killClient(id) })
 	return found || p.closeEndpointClients(func(c endpoint.Client) bool { return c.ID == id }) > 0
 }

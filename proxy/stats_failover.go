@@ -54,7 +54,7 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 		priority := &priorityReconnect{startedAt: time.Now()}
 		priority.remaining.Store(int32(len(p.loops)))
 		for _, l := range p.loops {
-			l.post(func(l *loop) { l.hold.onView(m.index, v, priority) })
+			l.post(func(l *loop) { l.onView(m.index, v, priority) })
 		}
 		if v.Serving() {
 			if report != nil && p.waitUntilResumed(ctx, m, v) {

@@ -54,7 +54,7 @@ func (p *Proxy) SlowCommands() []SlowCommand {
 }
 
 // checkSlowReply records a slow command if the reply that is starting to arrive took too long.
-func (l *upstreamIO) checkSlowReply(u *upstream) {
+func (l *loop) checkSlowReply(u *upstream) {
 	s, since := u.session, u.lastReadAt
 	if u.shared != nil {
 		s, since = u.shared.replyOrder.next(), u.shared.lastProgressAt
@@ -67,7 +67,7 @@ func (l *upstreamIO) checkSlowReply(u *upstream) {
 }
 
 // recordSlowCommand logs the command that is being answered, unless it is a blocking command.
-func (l *upstreamIO) recordSlowCommand(u *upstream, s *session, took time.Duration) {
+func (l *loop) recordSlowCommand(u *upstream, s *session, took time.Duration) {
 	p := s.pending
 	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.ReceivesPushes() {
 		return

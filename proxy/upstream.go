@@ -10,17 +10,6 @@ import (
 	"holdfast/sentinel"
 )
 
-// upstreamIO reads from and writes to nodes. It also keeps the work queues for shared upstreams.
-type upstreamIO struct {
-	*loop
-	readQueue  []*upstream // may have more to read
-	flushQueue []*upstream // to be written, or retired, at the end of this round
-	watched    []*upstream // checked for stalls, because they expect replies or recently did
-
-	out           []byte // buffer for one write
-	fastPathCount int    // commands of the current recipient that completeFastPath has completed and countFastPath has not counted yet
-}
-
 // upstream is a connection to a node, created under one View. It is exclusive to one session,
 // shared by many, an unused spare, or a replica or control connection. It never changes nodes: once
 // its View is superseded, nothing more is written, and it only delivers the replies in flight. If
@@ -57,7 +46,7 @@ type upstream struct {
 	wrongLabel    bool // a busy node may have refused the commands of setLabel
 	helloPending  bool // a HELLO that switches it to its session's protocol is in flight
 	roleVerified  bool // the role was verified, by the View's probe or on this connection
-	watched       bool // in upstreamIO.watched
+	watched       bool // in loop.watched
 
 	// closedBeforeResume is set if the node closed it under an earlier View, but the loop had not
 	// noticed yet. Such a close is part of the failover.
@@ -135,7 +124,7 @@ func (backend *backend) freshView() *sentinel.View {
 // submit writes to a master and returns how many bytes of b were consumed. Client commands reach a
 // master only through submit, so this is where the View is checked: nothing is written under a
 // superseded View. ok is false if nothing more can be written.
-func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
+func (l *loop) submit(u *upstream, b []byte) (n int, ok bool) {
 	if u.backend.freshView() != u.view {
 		u.setState(upstreamSuspended) // onView will follow
 		return 0, false
@@ -150,7 +139,7 @@ func (l *upstreamIO) submit(u *upstream, b []byte) (n int, ok bool) {
 }
 
 // flush writes a session's unsent commands, or queues them if its upstream is shared.
-func (l *upstreamIO) flush(s *session) {
+func (l *loop) flush(s *session) {
 	if s.listener.tunnel {
 		l.flushTunnel(s)
 		return
@@ -185,16 +174,16 @@ func (l *upstreamIO) flush(s *session) {
 }
 
 // onUpstreamEvent handles an event on a connection to a node.
-func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
+func (l *loop) onUpstreamEvent(u *upstream, ev uint32) {
 	switch {
 	case u.replica != nil:
-		l.replicas.onEvent(u.replica, ev)
+		l.onReplicaEvent(u.replica, ev)
 		return
 	case u.control != nil:
-		l.replies.onControlConnEvent(u.control, ev)
+		l.onControlConnEvent(u.control, ev)
 		return
 	case u.isSpare():
-		l.placement.onSpareEvent(u, ev)
+		l.onSpareEvent(u, ev)
 		return
 	}
 	if ev&sys.EventWrite != 0 && u.writeBlocked {
@@ -215,7 +204,7 @@ func (l *upstreamIO) onUpstreamEvent(u *upstream, ev uint32) {
 
 // readUpstream reads replies, at most one buffer per round. It does not read while the client is
 // slow, so that Redis sees the same back pressure as on a direct connection.
-func (l *upstreamIO) readUpstream(u *upstream) {
+func (l *loop) readUpstream(u *upstream) {
 	for l.slots[u.fd].upstream == u && u.state < upstreamClosedByNode && !u.isSpare() {
 		if l.shouldThrottle(u) {
 			u.throttled = true
@@ -228,10 +217,10 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 			u.readPending, u.throttled = false, false
 			return
 		case errno == syscall.EAGAIN:
-			l.replies.onUpstreamClosed(u, u.writeErr)
+			l.onUpstreamClosed(u, u.writeErr)
 			return
 		case n == 0 || errno != 0:
-			l.replies.onUpstreamClosed(u, errno)
+			l.onUpstreamClosed(u, errno)
 			return
 		}
 		if start == 0 && u.streamMode == streamNone {
@@ -252,7 +241,7 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 		case u.session.listener.tunnel && u.staleMaster:
 			l.closeAfterFlush(u.session, closeTunnelLost) // in a tunnel, a write's acknowledgement is indistinguishable from a read's result
 		case u.session.listener.tunnel:
-			l.replies.send(u.session, l.buf[:n])
+			l.send(u.session, l.buf[:n])
 		default:
 			l.handleReplies(u, l.buf[:start+n], start)
 		}
@@ -268,13 +257,13 @@ func (l *upstreamIO) readUpstream(u *upstream) {
 
 // onWriteError schedules a final read of an upstream that can no longer be written to, after which
 // it is closed. What the node has already sent may explain the error.
-func (l *upstreamIO) onWriteError(u *upstream, errno syscall.Errno) {
+func (l *loop) onWriteError(u *upstream, errno syscall.Errno) {
 	u.writeErr, u.writeBlocked, u.nodeClosed = errno, true, true
 	l.scheduleUpstreamRead(u)
 }
 
 // scheduleUpstreamRead schedules an upstream to be read in the next round.
-func (l *upstreamIO) scheduleUpstreamRead(u *upstream) {
+func (l *loop) scheduleUpstreamRead(u *upstream) {
 	switch u.readPending = true; {
 	case u.shared != nil:
 		l.readQueue = append(l.readQueue, u)
@@ -284,7 +273,7 @@ func (l *upstreamIO) scheduleUpstreamRead(u *upstream) {
 }
 
 // readQueued reads the shared upstreams that were deferred in the previous round.
-func (l *upstreamIO) readQueued() {
+func (l *loop) readQueued() {
 	queue := l.readQueue
 	l.readQueue = nil
 	for _, u := range queue {
@@ -299,7 +288,7 @@ func (l *upstreamIO) readQueued() {
 // minute, so 500 clients per second with exclusive upstreams would exhaust all ports. The
 // connection is therefore reset if all commands are answered. It is also reset if data is
 // unacknowledged; see sys.ResetOnClose.
-func (l *upstreamIO) closeUpstream(u *upstream) {
+func (l *loop) closeUpstream(u *upstream) {
 	u.endLease()
 	u.in, u.unsentRecord, u.tls = l.buffers.put(u.in), nil, nil
 	if allAnswered := u.shared == nil && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || sys.UnackedBytes(u.fd) > 0 {
@@ -311,15 +300,15 @@ func (l *upstreamIO) closeUpstream(u *upstream) {
 
 // handleReplies matches the replies on an exclusive upstream to the pending commands. buf[:at] has
 // already been scanned. Replies that need no change are sent to the client directly from buf.
-func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
+func (l *loop) handleReplies(u *upstream, buf []byte, at int) {
 	s := u.session
 	runStart, pos := 0, 0 // buf[runStart:pos] has not been sent to the client yet; the current reply starts at pos
 	for at < len(buf) && u.state != upstreamDead {
 		n, done, err := u.scanner.Scan(buf[at:])
 		at += n
 		if err != nil {
-			if l.replies.send(s, buf[runStart:pos]) {
-				l.replies.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
+			if l.send(s, buf[runStart:pos]) {
+				l.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
 			}
 			return
 		}
@@ -333,7 +322,7 @@ func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
 		pos = at
 	}
 	if l.handlePartialReply(u, buf[:at], runStart, pos) {
-		l.replies.afterReplies(u)
+		l.afterReplies(u)
 	}
 }
 
@@ -341,20 +330,20 @@ func (l *upstreamIO) handleReplies(u *upstream, buf []byte, at int) {
 // cannot be batched with later ones. buf[runStart:pos] contains earlier replies to s that have not
 // been sent yet. It returns the new start of the unsent replies. ok is false if s no longer uses
 // the upstream.
-func (l *upstreamIO) handleReply(u *upstream, s *session, buf []byte, runStart, pos, at int) (unsent int, ok bool) {
+func (l *loop) handleReply(u *upstream, s *session, buf []byte, runStart, pos, at int) (unsent int, ok bool) {
 	large := u.streamMode != streamNone
-	deliver := l.replies.processReply(u, buf[pos:at])
+	deliver := l.processReply(u, buf[pos:at])
 	if deliver && !large && buf[pos] == '-' {
 		u.backend.counters.addErrorReply(buf[pos:at])
 	}
 	if s.out.needsAck || !deliver {
-		if !l.replies.sendSeparately(s, u, buf[runStart:pos], buf[pos:at], deliver) {
+		if !l.sendSeparately(s, u, buf[runStart:pos], buf[pos:at], deliver) {
 			return at, false
 		}
 		runStart = at
 	}
 	if u.state != upstreamDead && (s.out.notificationPending || s.pending != nil && s.pending.headIsSynthetic()) {
-		if !l.replies.send(s, buf[runStart:at]) || !l.replies.sendSyntheticReplies(s) {
+		if !l.send(s, buf[runStart:at]) || !l.sendSyntheticReplies(s) {
 			return at, false
 		}
 		runStart = at
@@ -365,27 +354,27 @@ func (l *upstreamIO) handleReply(u *upstream, s *session, buf []byte, runStart, 
 // handlePartialReply handles the end of a buffer: buf[runStart:pos] has not been sent to the client
 // yet, and buf[pos:] is the start of an incomplete reply. It returns false if the session is
 // closed.
-func (l *upstreamIO) handlePartialReply(u *upstream, buf []byte, runStart, pos int) bool {
+func (l *loop) handlePartialReply(u *upstream, buf []byte, runStart, pos int) bool {
 	partial := buf[pos:]
 	if len(partial) > maxBufferedReply && u.streamMode == streamNone {
 		if u.streamMode = l.chooseStreamMode(u, partial); u.streamMode == streamReply {
-			l.replies.send(u.session, buf[runStart:pos])
+			l.send(u.session, buf[runStart:pos])
 			runStart = len(buf) - len(l.startStreamedReply(u, partial))
 		}
 	}
 	switch {
 	case len(partial) > 0 && (u.streamMode == streamReply || u.streamMode == streamPush):
-		return l.replies.send(u.session, buf[runStart:])
+		return l.send(u.session, buf[runStart:])
 	case u.streamMode == streamNone && len(partial) > 0:
 		u.in = l.buffers.appendTo(nil, partial)
 	}
-	return l.replies.send(u.session, buf[runStart:pos])
+	return l.send(u.session, buf[runStart:pos])
 }
 
 // chooseStreamMode decides how to handle a reply that is too large to buffer.
-func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
+func (l *loop) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	if u.state == upstreamSuspended {
-		l.hold.scheduleScan() // the node may never send the rest
+		l.scheduleScan() // the node may never send the rest
 	}
 	p := u.session.pending
 	isPush, _ := u.handlePush(partial)
@@ -393,7 +382,7 @@ func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	case isPush, u.hasUnknownState():
 		return streamPush
 	case !p.hasRetries() && (p == nil || !p.currentFullySent()):
-		l.replies.handleEarlyReply(u, '$', partial) // too long to be an error
+		l.handleEarlyReply(u, '$', partial) // too long to be an error
 		return streamDiscard
 	case p.hasRetries() || u.isStaleWriteReply(u.session, partial) || !u.inspectLargeReply(partial):
 		return streamDiscard
@@ -406,12 +395,12 @@ func (l *upstreamIO) chooseStreamMode(u *upstream, partial []byte) streamMode {
 
 // startStreamedReply prepares to stream a large reply. It sends the rewritten head, if any, and
 // returns the part of partial that remains to be sent.
-func (l *upstreamIO) startStreamedReply(u *upstream, partial []byte) []byte {
+func (l *loop) startStreamedReply(u *upstream, partial []byte) []byte {
 	if u.session.replyNeedsAck(partial, true) {
-		l.replies.bufferUnconfirmed(u.session, nil)
+		l.bufferUnconfirmed(u.session, nil)
 	}
 	head, n := u.rewriteLargeReplyHead(partial)
-	l.replies.send(u.session, head)
+	l.send(u.session, head)
 	return partial[n:]
 }
 
@@ -429,7 +418,7 @@ func (u *upstream) closeWrite() {
 
 // forwardTunnel forwards a client's bytes. The pending queue's log buffers whatever does not fit
 // into the upstream's socket. The client is not read until the log is empty again.
-func (l *upstreamIO) forwardTunnel(s *session, b []byte) {
+func (l *loop) forwardTunnel(s *session, b []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
@@ -438,7 +427,7 @@ func (l *upstreamIO) forwardTunnel(s *session, b []byte) {
 }
 
 // flushTunnel is flush for a tunnel.
-func (l *upstreamIO) flushTunnel(s *session) {
+func (l *loop) flushTunnel(s *session) {
 	u, p := s.upstream, s.pending
 	if u == nil || p == nil || !u.usable() || len(p.unsent()) == 0 {
 		return

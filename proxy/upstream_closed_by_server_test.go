@@ -129,7 +129,7 @@ func TestClientSurvivesKillThatIsNoticedLate(t *testing.T) {
 		s := l.onlySession()
 		paused <- s.upstream.fd
 		<-proceed
-		l.hold.onView(0, s.backend.master.tracker.View(), s.backend.priority)
+		l.onView(0, s.backend.master.tracker.View(), s.backend.priority)
 	})
 	fd := <-paused
 	tracker := env.proxy.masters[0].tracker
@@ -197,7 +197,7 @@ func TestCommandsWrittenToDeadMasterAreResent(t *testing.T) {
 		<-killed
 		for _, slot := range l.slots {
 			if slot.session != nil {
-				l.requests.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
+				l.onClientEvent(slot.session, sys.EventRead&^sys.EventPeerClosed)
 			}
 		}
 	})

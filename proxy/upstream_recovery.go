@@ -12,7 +12,7 @@ import (
 )
 
 // onUpstreamLost handles the loss of an upstream and recovers the commands in flight.
-func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
+func (l *loop) onUpstreamLost(u *upstream, reason string) {
 	expected := !u.usable() // it was already being abandoned, so its loss says nothing about the node
 	if u.setState(upstreamDead); !expected {
 		u.backend.master.tracker.Doubt(u.view, reason)
@@ -20,7 +20,7 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 	}
 	u.backend.counters.add(statUpstreamsLost, 1)
 	if u.shared != nil {
-		l.upstreams.onSharedLost(u, expected)
+		l.onSharedLost(u, expected)
 		return
 	}
 	switch s := u.session; {
@@ -30,7 +30,7 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 		l.closeAfterFlush(s, closeNone)
 	default:
 		if !expected {
-			l.hold.backOff(s)
+			l.backOff(s)
 		}
 		l.leaveUpstream(s)
 	}
@@ -38,7 +38,7 @@ func (l *replyHandler) onUpstreamLost(u *upstream, reason string) {
 
 // leaveUpstream detaches a session from its upstream. recoverSession handles the commands that were
 // sent but not answered; the rest wait for the next upstream.
-func (l *replyHandler) leaveUpstream(s *session) {
+func (l *loop) leaveUpstream(s *session) {
 	if s.sharedState() != nil && s.pending.awaitsSharedReply() {
 		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a partial command, would have no owner
 	}
@@ -47,7 +47,7 @@ func (l *replyHandler) leaveUpstream(s *session) {
 
 // recoverAndDetach is like leaveUpstream, but the caller must arrange for the session's outstanding
 // replies to be discarded.
-func (l *replyHandler) recoverAndDetach(s *session) {
+func (l *loop) recoverAndDetach(s *session) {
 	if reason := l.recoverSession(s); reason != closeNone {
 		l.closeSession(s, reason)
 		return
@@ -66,27 +66,27 @@ func (l *replyHandler) recoverAndDetach(s *session) {
 		return
 	}
 	if s.pending != nil || s.in.mayHaveMore || len(s.in.buf) > 0 || s.state.ReceivesPushes() {
-		l.hold.requestUpstream(s)
+		l.requestUpstream(s)
 	}
 }
 
 // detach removes a session from its upstream, if it has one. An exclusive upstream is closed.
-func (l *replyHandler) detach(s *session) {
+func (l *loop) detach(s *session) {
 	if s.phase == phaseClosed {
 		return
 	}
 	if u := s.upstream; u != nil {
 		if s.upstream = nil; u.shared != nil {
-			l.upstreams.detachShared(s, u)
+			l.detachShared(s, u)
 		} else {
-			l.upstreams.closeUpstream(u)
+			l.closeUpstream(u)
 		}
 	}
 	s.setPhase(phaseIdle)
 }
 
 // dropPending drops the unanswered commands of a session without an upstream.
-func (l *replyHandler) dropPending(s *session) {
+func (l *loop) dropPending(s *session) {
 	if s.pending != nil {
 		s.backend.countCut(s, s.pending.numClientCommands())
 		l.releasePending(s)
@@ -106,7 +106,7 @@ func (s *session) resendsExhausted() bool {
 // recoverSession decides the fate of each pending command of a session that is leaving its
 // upstream: it is either resent or answered, in order, with a synthetic error. A result other than
 // closeNone means that the client must be closed.
-func (l *replyHandler) recoverSession(s *session) closeReason {
+func (l *loop) recoverSession(s *session) closeReason {
 	switch {
 	case !s.state.Known() || s.pin.unknownState:
 		return closeStateLost
@@ -127,7 +127,7 @@ func (l *replyHandler) recoverSession(s *session) closeReason {
 
 // rebuildPending replaces the pending queue with one that contains the commands to resend and
 // synthetic replies for the rest.
-func (l *replyHandler) rebuildPending(s *session) {
+func (l *loop) rebuildPending(s *session) {
 	old := s.pending
 	states := old.txStates(s.state.InMulti())
 	if !s.resendsExhausted() {
@@ -258,7 +258,7 @@ func (s *session) markReadOnlyTxRetryable(states []txStatus) {
 
 // recoverCommand appends a command to be resent, or a synthetic reply for it, to rebuilt. sent is
 // whether the command was written completely.
-func (l *replyHandler) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, tx txStatus) {
+func (l *loop) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, tx txStatus) {
 	arg, refused := e.arg, e.flags&flagRetry != 0
 	if e.flags&flagLarge != 0 {
 		cmd = nil // the log contains only its end
@@ -341,7 +341,7 @@ const reasonClosedByNode = "connection closed by the server"
 const promotionGracePeriod = 3 * time.Second
 
 // onUpstreamClosed handles EOF or an error on an upstream.
-func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
+func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	reason := reasonClosedByNode
 	if errno != 0 {
 		reason = errno.Error()
@@ -361,17 +361,17 @@ func (l *replyHandler) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 
 // closeOrReconnect handles a client whose upstream the node has closed: it either closes the client
 // or moves it to a new upstream. It is called on every tick until the outcome is known.
-func (l *replyHandler) closeOrReconnect(u *upstream) {
+func (l *loop) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
 	switch {
 	case tracker.VerifiedSince(u.view, u.closedAt):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)
-		l.hold.startWaitingIfSuspended(s)
-		l.hold.scheduleScan()
+		l.startWaitingIfSuspended(s)
+		l.scheduleScan()
 	default: // the master has changed or is not responding
-		if l.hold.backOff(s); tracker.View() != u.view {
+		if l.backOff(s); tracker.View() != u.view {
 			s.wait.notBefore = time.Time{} // no backoff is needed under a new View
 		}
 		l.onUpstreamLost(u, reasonClosedByNode)

@@ -22,7 +22,7 @@ func TestSubmitCatchesUpWithinARound(t *testing.T) {
 	roundStart := time.Now().Add(-time.Second)
 	tracker := &lateTracker{current: &sentinel.View{Seq: 1}, next: &sentinel.View{Seq: 2}}
 	u := &upstream{fd: -1, view: tracker.current, backend: &backend{master: &master{tracker: tracker}, caughtUpAt: roundStart}}
-	l := upstreamIO{loop: &loop{now: roundStart}}
+	l := &loop{now: roundStart}
 	if _, ok := l.submit(u, []byte("PING\r\n")); ok || u.state != upstreamSuspended {
 		t.Errorf("submit = %v with state %v, want a suspended upstream", ok, u.state)
 	}
