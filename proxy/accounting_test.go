@@ -58,7 +58,7 @@ func (l *loop) accounting() (acct loopAccounting) {
 			acct.waiting++
 		}
 		if s.pending != nil && !s.listener.tunnel {
-			acct.inFlight += s.pending.numClientCommands()
+			acct.inFlight += s.pending.NumClientCommands()
 		}
 		acct.inFlightByStats += int(uint32(s.stats.commands) - s.stopwatch.answered)
 	}

@@ -73,42 +73,37 @@ func (s *session) replyNeedsAck(reply []byte, large bool) bool {
 
 // currentWriteClass returns the class of the command that the next reply belongs to.
 func (s *session) currentWriteClass() command.WriteClass {
-	switch m, e, cmd := s.backend.master, s.pending.currentEntry(), s.pending.currentCommand(); {
-	case e.kind == command.Exec && s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).Worded }):
+	switch m, e, cmd := s.backend.master, s.pending.Current(), s.pending.CurrentCommand(); {
+	case e.Kind == command.Exec && s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).Worded }):
 		return command.WritePlain
-	case e.kind == command.Exec:
+	case e.Kind == command.Exec:
 		return command.WriteCustom
 	case len(cmd) > 0:
 		return m.commandTable.Load().ClassifyWrite(cmd)
-	case e.writeClass == command.WriteCustom && !m.allowsCustomErrors(e, cmd): // a large command from before a handover
+	case e.WriteClass == command.WriteCustom && !e.AllowsCustomErrors(cmd, m.commandTable.Load()): // a large command from before a handover
 		return command.WritePlain
 	default:
-		return e.writeClass
+		return e.WriteClass
 	}
 }
 
-// dropSentBytes is pendingQueue.dropSentBytes, but first records what replyNeedsAck must know about
-// the commands.
-func (s *session) dropSentBytes() {
-	p := s.pending
-	if s.listener.cfg.Acknowledge != config.AckMaster {
-		table := s.backend.master.commandTable.Load()
-		for i, off := p.head, p.headOff; i < len(p.entries) && off < p.sentOff; i++ {
-			e := &p.entries[i]
-			if e.size > 0 && e.flags&flagLarge == 0 {
-				e.writeClass = table.ClassifyWrite(p.log[off : off+int(e.size)])
-			}
-			off += int(e.size)
-		}
+// limitLog drops the bytes of sent commands once they exceed limits.replay_bytes, and records what
+// replyNeedsAck must know about them.
+func (l *loop) limitLog(s *session) {
+	switch {
+	case len(s.pending.Bytes()) <= l.proxy.replayBytes:
+	case s.listener.cfg.Acknowledge == config.AckMaster:
+		s.pending.DropSentBytes(nil)
+	default:
+		s.pending.DropSentBytes(s.backend.master.commandTable.Load())
 	}
-	p.dropSentBytes()
 }
 
 // isReplicatedWrite reports whether the current command sends anything to the replicas. reply is
 // its reply, or the beginning of it.
 func (s *session) isReplicatedWrite(reply []byte) bool {
-	e, cmd := s.pending.currentEntry(), s.pending.currentCommand()
-	switch e.kind {
+	e, cmd := s.pending.Current(), s.pending.CurrentCommand()
+	switch e.Kind {
 	case command.Exec: // a null reply means that a watched key changed
 		return (len(reply) == 0 || !resp.IsNull(reply)) && !s.state.AllQueued(s.backend.master.isNotReplicated)
 	case command.Plain, command.Script: // inside a transaction the command is only queued

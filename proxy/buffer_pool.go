@@ -1,9 +1,11 @@
 package proxy
 
+import "holdfast/proxy/internal/inflight"
+
 // bufferPool recycles buffers, so that an idle client retains none and a busy client causes no
 // allocations. Each loop has its own pool, so no lock is needed.
 type bufferPool struct {
-	pending     []*pendingQueue
+	pending     []*inflight.Queue
 	unconfirmed []*unconfirmedReplies
 	bytes       [][]byte
 }
@@ -14,7 +16,7 @@ const (
 	smallBufferSize     = 4 << 10
 )
 
-func (bp *bufferPool) getPending() *pendingQueue { return popOrNew(&bp.pending) }
+func (bp *bufferPool) getPending() *inflight.Queue { return popOrNew(&bp.pending) }
 
 func (bp *bufferPool) getUnconfirmed() *unconfirmedReplies { return popOrNew(&bp.unconfirmed) }
 
@@ -29,12 +31,11 @@ func popOrNew[T any](freeList *[]*T) *T {
 	return v
 }
 
-func (bp *bufferPool) putPending(p *pendingQueue) {
-	if cap(p.log) > maxPooledBufferSize || cap(p.entries) > maxPooledBufferSize/16 || len(bp.pending) >= maxPooledBuffers {
-		return
+func (bp *bufferPool) putPending(p *inflight.Queue) {
+	if p.Capacity() <= maxPooledBufferSize && len(bp.pending) < maxPooledBuffers {
+		p.Reset()
+		bp.pending = append(bp.pending, p)
 	}
-	*p = pendingQueue{log: p.log[:0], entries: p.entries[:0]}
-	bp.pending = append(bp.pending, p)
 }
 
 func (bp *bufferPool) putUnconfirmed(q *unconfirmedReplies) {

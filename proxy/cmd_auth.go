@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
 // holdfast checks a listener's password the way Redis checks requirepass, with the same replies and
@@ -92,7 +93,7 @@ func (l *loop) handleAuth(s *session, k command.Kind, frame []byte) bool {
 		return false
 	}
 	l.enqueue(s, command.Hello, login.Rest)
-	s.pending.last().flags |= flagBlocksPipeline
+	s.pending.Last().Flags |= inflight.BlocksPipeline
 	return true
 }
 
@@ -102,17 +103,17 @@ func (l *loop) handleAuth(s *session, k command.Kind, frame []byte) bool {
 // Since Redis 7.2 a failed login gets no reply while other output is pending for the client, which
 // can happen at any time if the client has subscriptions. And no server replies to MONITOR from a
 // client that is already monitoring.
-func (u *upstream) handleMissingReply(e *pendingEntry, frame []byte) bool {
+func (u *upstream) handleMissingReply(e *inflight.Entry, frame []byte) bool {
 	s := u.session
 	if string(frame) != "+PONG\r\n" {
 		return false
 	}
-	switch e.kind {
+	switch e.Kind {
 	case command.Auth, command.Hello:
-		s.pending.dropLast() // the PING
-		e.kind, e.arg = command.LocalReply, uint16(replyWrongPass)
+		s.pending.DropLast() // the PING
+		e.Answer(inflight.ReplyWrongPass)
 	case command.Monitor:
-		s.pending.dropLast()
+		s.pending.DropLast()
 		s.completeCommand()
 	default:
 		return false

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -28,13 +29,13 @@ func (p *Proxy) loopForClient(id uint64) *loop { return p.loops[id%uint64(len(p.
 
 // rewriteReply replaces the node's client ids and scan cursors in a reply with the values that
 // clients see. It returns nil if the reply needs no change.
-func (l *loop) rewriteReply(u *upstream, e *pendingEntry, frame []byte) []byte {
-	switch k := e.kind; {
+func (l *loop) rewriteReply(u *upstream, e *inflight.Entry, frame []byte) []byte {
+	switch k := e.Kind; {
 	case len(frame) == 0 || frame[0] == '-':
-	case e.inspect:
-		return u.rewriteScanReply(u.session.pending.currentCommand(), frame)
+	case e.Inspect:
+		return u.rewriteScanReply(u.session.pending.CurrentCommand(), frame)
 	case k == command.Hello || k == command.Client:
-		return l.rewriteClientIDs(u, k, u.session.pending.currentCommand(), frame)
+		return l.rewriteClientIDs(u, k, u.session.pending.CurrentCommand(), frame)
 	case k == command.Exec:
 		if _, stateful := u.session.state.Queued(); stateful || u.session.needsInspection(e) {
 			return l.rewriteExecReply(u, frame)

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -67,11 +68,11 @@ func (l *loop) handleClientReply(s *session, frame []byte) (handled, ok bool) {
 		case s.state.InMulti():
 			// The command would run in the middle of EXEC and truncate its reply.
 			s.countAccepted(1)
-			l.replySynthetic(s, replyClientReplyInMulti)
+			l.replySynthetic(s, inflight.ReplyClientReplyInMulti)
 			return true, true
 		}
 		l.enqueue(s, command.ClientReply, cmdClientReplyOn)
-		s.pending.last().arg = uint16(mode)
+		s.pending.Last().SetReplyMode(uint8(mode))
 		return true, true
 	}
 	return false, false
@@ -97,7 +98,7 @@ func (l *loop) handleEmptyRequest(s *session) bool {
 		s.consumeReplyMode()
 		return true
 	}
-	if s.pending.last().kind == command.ClientReply {
+	if s.pending.Last().Kind == command.ClientReply {
 		s.in.stall()
 		return false
 	}

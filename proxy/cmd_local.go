@@ -101,7 +101,7 @@ func (l *loop) finishPoolSwitch(s *session) {
 // the handshake of a new upstream.
 func (l *loop) refuseSelect(s *session, reply string) {
 	s.setPhase(phaseIdle)
-	s.pending.pop()
+	s.pending.Pop()
 	s.backend.countAnswered(s, 1)
 	if l.sendLocalReply(s, reply+"\r\n") {
 		l.sendSyntheticReplies(s)

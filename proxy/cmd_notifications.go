@@ -140,7 +140,7 @@ func (l *loop) notifyFailover(s *session) (notified bool) {
 	if s.out.notificationPending = false; notice == nil || s.closure.closing || s.state.Notified() == command.EndpointUnasked || notice.appliesTo(s) == s.out.failoverNotified {
 		return false
 	}
-	if s.out.notificationPending = s.pending.blocksPipeline() || s.midReply() || s.readPos.batch != nil; s.out.notificationPending {
+	if s.out.notificationPending = s.pending.BlocksPipeline() || s.midReply() || s.readPos.batch != nil; s.out.notificationPending {
 		return false
 	}
 	if s.out.failoverNotified = !s.out.failoverNotified; !s.out.failoverNotified {
@@ -187,7 +187,7 @@ var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []by
 // from it.
 func (l *loop) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
-	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.blocksPipeline() || s.midReply():
+	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.BlocksPipeline() || s.midReply():
 		return
 	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
 		return

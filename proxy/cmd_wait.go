@@ -2,11 +2,9 @@ package proxy
 
 import (
 	"bytes"
-	"slices"
-	"strconv"
 
 	"holdfast/proxy/command"
-	"holdfast/resp"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/sentinel"
 )
 
@@ -34,18 +32,18 @@ func (l *loop) handleWait(s *session, frame []byte) (handled bool) {
 	lastWrite := s.lastSend.writeUpstream
 	switch {
 	case lastWrite == nil: // the session has written nothing
-	case lastWrite == s.upstream && !s.lastSend.multipleUpstreams || s.state.InMulti() || !isValidWait(frame):
+	case lastWrite == s.upstream && !s.lastSend.multipleUpstreams || s.state.InMulti() || !inflight.IsValidWait(frame):
 	case !sameProcess(lastWrite.view, s.upstream.view) || s.backend.masterChangedAfter(lastWrite.view):
 		// The master that took the write is gone. Forward the WAIT anyway, so that the new master
 		// checks the client's permission.
 		l.enqueue(s, command.Wait, frame)
-		s.pending.last().flags |= flagWaitBarrier
+		s.pending.Last().Flags |= inflight.WaitBarrier
 		return true
 	case !s.backend.master.commandTable.Load().MayHave("spublish"):
 		l.enqueueInternal(s, cmdPing)
 	default:
 		l.enqueueInternal(s, cmdWaitBarrier)
-		s.pending.last().flags |= flagWaitBarrier
+		s.pending.Last().Flags |= inflight.WaitBarrier
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = s.upstream, false
 	}
 	if s.listener.shared {
@@ -54,27 +52,14 @@ func (l *loop) handleWait(s *session, frame []byte) (handled bool) {
 	return false
 }
 
-// isValidWait reports whether the server will accept the arguments of a WAIT or WAITAOF.
-func isValidWait(frame []byte) bool {
-	args := resp.Args(nil, frame)
-	numArgs := 3
-	if command.Is(resp.Name(frame), "waitaof") {
-		numArgs = 4
-	}
-	return len(args) == numArgs && !slices.ContainsFunc(args[1:], func(arg []byte) bool {
-		_, err := strconv.ParseUint(string(arg), 10, 63)
-		return err != nil
-	})
-}
-
 // onWaitBarrierRefused handles an error reply to cmdWaitBarrier. Every WAIT already sent after the
 // barrier is answered with 0 replicas. If the refusal is permanent (NOPERM or an unknown command),
 // later WAITs also report 0 until the client writes again, and all further writes of its user are
 // sent on exclusive upstreams, where WAIT needs no barrier.
 func (l *loop) onWaitBarrierRefused(s *session, refusal []byte) {
-	for i := s.pending.current; i < len(s.pending.entries); i++ {
-		if e := &s.pending.entries[i]; e.kind == command.Wait {
-			e.flags |= flagWaitBarrier
+	for e := range s.pending.All() {
+		if e.Kind == command.Wait {
+			e.Flags |= inflight.WaitBarrier
 		}
 	}
 	if !bytes.HasPrefix(refusal, []byte("-NOPERM")) && !bytes.HasPrefix(refusal, []byte("-ERR unknown command")) {
@@ -92,20 +77,12 @@ func (l *loop) onWaitBarrierRefused(s *session, refusal []byte) {
 	}
 }
 
-// hasWrite reports whether any of the commands to be sent is a write.
-func (p *pendingQueue) hasWrite(m *master) bool {
-	off := p.headOff
-	return slices.ContainsFunc(p.entries[p.head:], func(e pendingEntry) bool {
-		cmd := p.log[off : off+int(e.size)]
-		off += len(cmd)
-		return e.kind != command.LocalReply && m.route(cmd).Writes
-	})
-}
-
-// zeroWaitReply returns the reply to WAIT or WAITAOF that reports zero replicas.
-func zeroWaitReply(cmd []byte) syntheticReply {
-	if command.Is(resp.Name(cmd), "waitaof") {
-		return replyWaitAOFZero
+// hasPendingWrite reports whether any of the commands to be sent is a write.
+func (s *session) hasPendingWrite() bool {
+	for e, cmd := range s.pending.All() {
+		if e.Kind != command.LocalReply && s.backend.master.route(cmd).Writes {
+			return true
+		}
 	}
-	return replyWaitZero
+	return false
 }

@@ -112,10 +112,10 @@ func (l *loop) countInFlight(name string) (n int) {
 // tunnel this is unknown, and the result is false.
 func (s *session) hasCommandInFlight(now time.Time) bool {
 	p := s.pending
-	if s.upstream == nil || p == nil || !p.currentFullySent() {
+	if s.upstream == nil || p == nil || !p.CurrentFullySent() {
 		return false
 	}
-	blocked := p.len() == 1 && now.Sub(s.lastSend.at) > blockedThreshold && s.backend.master.route(p.currentCommand()).Blocks
+	blocked := p.Len() == 1 && now.Sub(s.lastSend.at) > blockedThreshold && s.backend.master.route(p.CurrentCommand()).Blocks
 	return !blocked
 }
 

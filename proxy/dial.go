@@ -8,6 +8,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -237,7 +238,7 @@ func (l *loop) rejectWaitersAsBusy(req dialRequest) {
 	for _, s := range waiters {
 		if s.phase == phaseWaiting && (s == req.session || s.wait.pool == req.pool) {
 			s.wait.pool = nil
-			l.rejectWaiting(s, replyBusy)
+			l.rejectWaiting(s, inflight.ReplyBusy)
 		}
 	}
 }
@@ -270,7 +271,7 @@ func (l *loop) onReplayError(req dialRequest, replayErr *replayError) {
 		switch s.wait.pool = nil; {
 		case replayErr.step != "SELECT":
 			closeClient(s)
-		case s.membership.targetKey != nil && s.pending.currentEntry().kind == command.Select:
+		case s.membership.targetKey != nil && s.pending.Current().Kind == command.Select:
 			l.refuseSelect(s, replayErr.reply)
 		default: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
 			s.membership.targetKey = nil

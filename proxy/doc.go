@@ -25,7 +25,7 @@
 //	session_input.go     the client's input is read
 //	request.go           requestHandler accepts, answers or delays each command
 //	session_pin.go       placement chooses a shared or an exclusive upstream
-//	session_pending.go   pendingQueue stores the command until it is answered
+//	session_pending.go   inflight.Queue stores the command until it is answered
 //	upstream.go          upstreamIO writes the command and reads the reply
 //	shared_upstream.go   the same, for an upstream that several sessions share
 //	reply.go             replyHandler applies the reply to the queue and the connection state

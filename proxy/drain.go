@@ -127,8 +127,8 @@ func (l *loop) closeIfIdle(s *session) (closed bool) {
 // isOnlyBlocking reports whether the only command in flight is a blocking one, such as BLPOP.
 func (s *session) isOnlyBlocking() bool {
 	u, p := s.upstream, s.pending
-	return u != nil && u.shared == nil && !u.writeShutdown && p != nil && p.len() == 1 && p.currentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
-		s.backend.master.commandTable.Load().Reissue(p.currentCommand(), 0) != nil
+	return u != nil && u.shared == nil && !u.writeShutdown && p != nil && p.Len() == 1 && p.CurrentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
+		s.backend.master.commandTable.Load().Reissue(p.CurrentCommand(), 0) != nil
 }
 
 // isIdle reports whether the session has no pending reply, no partial command and no open

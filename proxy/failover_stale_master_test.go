@@ -227,7 +227,7 @@ func (env *testEnv) allSent() (all bool) {
 	all = true
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			if s := slot.session; s != nil && s.pending != nil && len(s.pending.unsent()) > 0 {
+			if s := slot.session; s != nil && s.pending != nil && len(s.pending.Unsent()) > 0 {
 				all = false
 			}
 		}

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"holdfast/proxy/internal/inflight"
 )
 
 // The lists below contain pointers to fields instead of names, so that they survive a rename.
@@ -30,7 +32,7 @@ func sentFields(s *session) []any {
 // function that sets a blocking value. The receiving process reconstructs their non-blocking
 // values.
 func handoverBlockingFields(s *session) map[any]func() {
-	abortPipeline := func() { s.in.abort.reply = replyHoldExpired }
+	abortPipeline := func() { s.in.abort.reply = inflight.ReplyHoldExpired }
 	return map[any]func(){
 		&s.tls:                     func() { s.tls = &tlsConn{} }, // prevents migration; in a reload the old process relays the connection
 		&s.phase:                   func() { s.phase = phaseRetryWait },

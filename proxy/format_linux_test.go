@@ -12,13 +12,14 @@ import (
 	"holdfast/config"
 	"holdfast/internal/upgrade"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
 func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
 	upgrade.CheckJSONTags(t, sessionSnapshot{})
-	upgrade.CheckConstValues(t, replyNone, flagLarge, txUnchanged, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
+	upgrade.CheckConstValues(t, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
 }
 
 func TestFormatOfClientSnapshots(t *testing.T) {
@@ -156,11 +157,11 @@ func (c clientSample) encode(t *testing.T, l *loop) []byte {
 // differ from the identifiers that the samples set.
 func clientSamples(l *loop) map[string]clientSample {
 	get := []byte("*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
-	push := func(s *session, e pendingEntry, cmd []byte) {
+	push := func(s *session, e inflight.Entry, cmd []byte) {
 		if s.pending == nil {
-			s.pending = &pendingQueue{}
+			s.pending = &inflight.Queue{}
 		}
-		s.pending.push(e, cmd)
+		s.pending.Push(e, cmd)
 	}
 	newUpstream := func() *upstream {
 		return &upstream{id: 77, view: &sentinel.View{Master: "192.0.2.1:6379", RunID: "run-1"}}
@@ -210,27 +211,32 @@ func clientSamples(l *loop) map[string]clientSample {
 	addExclusive("soiled", func(u *upstream) { u.tainted = true })
 	addExclusive("input", func(u *upstream) { u.in = []byte("$5\r\nhe") })
 	add("partly-sent", func(s *session) {
-		push(s, pendingEntry{}, get)
-		push(s, pendingEntry{}, get)
-		s.pending.markSent(len(get) + 3)
+		push(s, inflight.Entry{}, get)
+		push(s, inflight.Entry{}, get)
+		s.pending.MarkSent(len(get) + 3)
 	})
 	add("confirmations", func(s *session) {
-		push(s, pendingEntry{kind: command.Subscribe}, command.Encode("SUBSCRIBE", "a", "b", "c"))
-		s.pending.confirmationsLeft = 2
+		push(s, inflight.Entry{Kind: command.Subscribe}, command.Encode("SUBSCRIBE", "a", "b", "c"))
+		s.pending.Confirm(func([]byte) int { return 3 })
 	})
-	add("must-succeed", func(s *session) { s.pending = &pendingQueue{}; l.enqueueRequired(s, get) })
+	add("must-succeed", func(s *session) { s.pending = &inflight.Queue{}; l.enqueueRequired(s, get) })
 	for name, v := range map[string]accessState{"unknown": accessUnknown, "open": accessOpen, "login": accessNeedsLogin} {
 		add("access/"+name, func(s *session) { s.auth.access = v })
 	}
 	for name, v := range map[string]replyMode{"on": replyModeOn, "skip": replyModeSkip, "off": replyModeOff} {
 		add("replies/"+name, func(s *session) { s.out.replyMode = v })
-		add("replies-due/"+name, func(s *session) { push(s, pendingEntry{kind: command.ClientReply, arg: uint16(v)}, get) })
+		add("replies-due/"+name, func(s *session) {
+			push(s, inflight.Entry{Kind: command.ClientReply}, get)
+			s.pending.Last().SetReplyMode(uint8(v))
+		})
 	}
 	for name, v := range map[string]unblockState{"unasked": unblockNone, "asked": unblockRequested, "refused": unblockRefused} {
 		addExclusive("unblock-"+name, func(u *upstream) { u.unblock = v })
 	}
-	for name, v := range map[string]txMarker{"unsaid": txUnchanged, "open": txOpen, "over": txClosed} {
-		add("tx/"+name, func(s *session) { push(s, pendingEntry{}, get); s.pending.tx = v })
+	for name, v := range map[string]uint8{"unsaid": 0, "open": 1, "over": 2} {
+		add("tx/"+name, func(s *session) {
+			s.pending, _ = inflight.Exported{Log: get, Entries: [][4]uint32{{uint32(len(get))}}, Tx: v}.Import()
+		})
 	}
 	for name, v := range map[string]command.Pin{
 		"none": command.PinNone, "login": command.PinLogin, "multi": command.PinMulti, "watch": command.PinWatch,
@@ -239,7 +245,7 @@ func clientSamples(l *loop) map[string]clientSample {
 		"inline": command.PinInline, "large": command.PinLarge, "retry": command.PinRetry,
 	} {
 		add("pin/"+name, func(s *session) { s.pin.reason = v })
-		add("pin-due/"+name, func(s *session) { push(s, pendingEntry{}, get); s.pending.pinOnSuccess(v) })
+		add("pin-due/"+name, func(s *session) { push(s, inflight.Entry{}, get); s.pending.Last().SetPin(v) })
 	}
 	for name, v := range map[string]command.Kind{
 		"plain": command.Plain, "auth": command.Auth, "hello": command.Hello, "select": command.Select,
@@ -250,24 +256,24 @@ func clientSamples(l *loop) map[string]clientSample {
 		"wait": command.Wait, "script": command.Script, "null-exec": command.NullExec, "prove": command.VerifyRole,
 		"replies": command.ClientReply, "own": command.Internal, "poison": command.AbortMarker, "answer": command.LocalReply,
 	} {
-		add("kind/"+name, func(s *session) { push(s, pendingEntry{kind: v}, get) })
+		add("kind/"+name, func(s *session) { push(s, inflight.Entry{Kind: v}, get) })
 	}
-	for name, v := range map[string]entryFlags{
-		"large": flagLarge, "again": flagRetry, "part": flagIncomplete, "wordy": flagCustomErrors,
-		"cover": flagWaitBarrier, "alone": flagBlocksPipeline, "asked": flagOrderCheck, "survey": flagOffsetQuery,
+	for name, v := range map[string]inflight.Flags{
+		"large": inflight.Large, "again": inflight.Retry, "part": inflight.Incomplete, "wordy": inflight.CustomErrors,
+		"cover": inflight.WaitBarrier, "alone": inflight.BlocksPipeline, "asked": inflight.OrderCheck, "survey": inflight.OffsetQuery,
 	} {
-		add("flag/"+name, func(s *session) { push(s, pendingEntry{flags: v}, get) })
+		add("flag/"+name, func(s *session) { push(s, inflight.Entry{Flags: v}, get) })
 	}
-	for name, v := range map[string]syntheticReply{
-		"none": replyNone, "uncertain": replyUncertain, "overtaken": replyStaleMaster, "expired": replyHoldExpired,
-		"busy": replyBusy, "crowded": replyHoldFull, "too-large": replyTooLarge, "replica": replyReplicationDenied,
-		"null": replyNullExec, "aborted": replyExecAbort, "no-multi": replyExecWithoutMulti, "no-replicas": replyWaitZero,
-		"no-fsync": replyWaitAOFZero, "wrong-pass": replyWrongPass, "reply-in-multi": replyClientReplyInMulti,
-		"unreplicated": replyUnreplicated, "state-too-large": replyStateTooLarge, "behind": replyPipelineAborted,
+	for name, v := range map[string]inflight.Reply{
+		"none": inflight.ReplyNone, "uncertain": inflight.ReplyUncertain, "overtaken": inflight.ReplyStaleMaster, "expired": inflight.ReplyHoldExpired,
+		"busy": inflight.ReplyBusy, "crowded": inflight.ReplyHoldFull, "too-large": inflight.ReplyTooLarge, "replica": inflight.ReplyReplicationDenied,
+		"null": inflight.ReplyNullExec, "aborted": inflight.ReplyExecAbort, "no-multi": inflight.ReplyExecWithoutMulti, "no-replicas": inflight.ReplyWaitZero,
+		"no-fsync": inflight.ReplyWaitAOFZero, "wrong-pass": inflight.ReplyWrongPass, "reply-in-multi": inflight.ReplyClientReplyInMulti,
+		"unreplicated": inflight.ReplyUnreplicated, "state-too-large": inflight.ReplyStateTooLarge, "behind": inflight.ReplyPipelineAborted,
 	} {
 		add("answer/"+name, func(s *session) {
-			push(s, pendingEntry{}, get)
-			push(s, pendingEntry{kind: command.LocalReply, arg: uint16(v)}, nil)
+			push(s, inflight.Entry{}, get)
+			s.pending.PushReply(v)
 		})
 	}
 	return all

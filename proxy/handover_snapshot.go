@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -54,11 +55,8 @@ type sessionSnapshot struct {
 	NodeIDs           map[uint64]uint64 `json:"Named,omitempty"`     // see clientLookup.nodeIDs
 	PasswordUnchecked bool              `json:"Unchecked,omitempty"` // the client sent no password, and its listener had neither a password nor trust
 
-	Log           []byte      `json:"Log,omitempty"`  // the pending commands
-	SentBytes     int         `json:"Sent,omitempty"` // number of bytes of Log already sent
-	Entries       [][4]uint32 `json:"Due,omitempty"`  // size, arg, kind and flags of each pendingEntry
-	Tx            txMarker    `json:"Tx,omitempty"`
-	SinceLastSend int64       `json:"Age,omitempty"` // nanoseconds since the last write to its upstream
+	inflight.Exported       // the pending commands
+	SinceLastSend     int64 `json:"Age,omitempty"` // nanoseconds since the last write to its upstream
 
 	// Release 8f31a87 ignores these fields and resets their values.
 	Waited             int64           `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
@@ -137,12 +135,12 @@ func (s *session) isQuiescent() bool {
 	switch {
 	case s.phase == phaseClosed || s.closure.closing || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
 		return false // it is about to close
-	case s.pending.blocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.phase == phaseRetryWait || s.membership.targetKey != nil || s.out.unconfirmed != nil || s.in.abort.active() || s.pending.hasRetries():
+	case s.pending.BlocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.phase == phaseRetryWait || s.membership.targetKey != nil || s.out.unconfirmed != nil || s.in.abort.active() || s.pending.HasRetries():
 		return false
 	case s.in.partial == partialStreamed || s.in.partial == partialDiscarded || s.readPos.batch != nil || s.in.backlog.size > maxHandoverBacklog:
 		return false
 	case s.upstream == nil:
-		return s.pending == nil || s.pending.sentOff == s.pending.headOff
+		return s.pending == nil || len(s.pending.Unsent()) == len(s.pending.Bytes())
 	case s.upstream.shared != nil:
 		return s.pending == nil
 	}
@@ -174,7 +172,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	if s.state != nil {
 		snap.State, _ = s.state.AppendBinary(nil)
 	}
-	snap.Log, snap.SentBytes, snap.Entries, snap.Tx = s.pending.export()
+	snap.Exported = s.pending.Export()
 	c := Client{Files: []int{s.fd}, lastServedAt: l.now}
 	if s.isQuiescing(l.now) {
 		c.lastServedAt = s.closure.quiesceStartedAt
@@ -198,7 +196,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		}
 	}
 	if s.pending != nil {
-		s.backend.counters.add(statHandedOver, s.pending.numClientCommands())
+		s.backend.counters.add(statHandedOver, s.pending.NumClientCommands())
 	}
 	s.setPin(command.PinNone)
 	if u := s.upstream; snap.Upstream != nil {
@@ -231,19 +229,6 @@ func (st *sendState) writeLocation(current *upstream) writeLocation {
 		return wroteOnBoth
 	}
 	return wroteOnExclusive
-}
-
-func (p *pendingQueue) export() (log []byte, sent int, entries [][4]uint32, tx txMarker) {
-	if p == nil {
-		return nil, 0, nil, txUnchanged
-	}
-	for _, e := range p.entries[p.head:] {
-		entries = append(entries, [4]uint32{e.size, uint32(e.arg), uint32(e.kind), uint32(e.flags)})
-	}
-	if p.confirmationsLeft > 0 {
-		entries[0][1] = uint32(p.confirmationsLeft)
-	}
-	return p.log[p.headOff:], p.sentOff - p.headOff, entries, p.tx
 }
 
 // Adopt resumes a client that was detached by this or another process. If it returns an error, the
@@ -299,7 +284,7 @@ func (snap *sessionSnapshot) checkListener(lis *listener) error {
 }
 
 // decodeSnapshot decodes Client.Form.
-func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.State, pending *pendingQueue, err error) {
+func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.State, pending *inflight.Queue, err error) {
 	snap = &sessionSnapshot{}
 	switch err := json.Unmarshal(snapshot, snap); {
 	case err != nil:
@@ -313,27 +298,8 @@ func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.Stat
 			return nil, nil, nil, err
 		}
 	}
-	pending, err = snap.decodePending()
+	pending, err = snap.Import()
 	return snap, state, pending, err
-}
-
-func (snap *sessionSnapshot) decodePending() (*pendingQueue, error) {
-	if len(snap.Entries) == 0 {
-		return nil, nil
-	}
-	p := &pendingQueue{log: snap.Log, sentOff: snap.SentBytes, tx: snap.Tx}
-	size := 0
-	for _, e := range snap.Entries {
-		size += int(e[0])
-		p.entries = append(p.entries, pendingEntry{size: e[0], arg: uint16(e[1]), kind: command.Kind(e[2]), flags: entryFlags(e[3])})
-	}
-	if first := &p.entries[0]; first.kind == command.Subscribe || first.kind == command.Unsubscribe {
-		p.confirmationsLeft, first.arg = int(snap.Entries[0][1]), 0
-	}
-	if size != len(snap.Log) || snap.SentBytes < 0 || snap.SentBytes > size {
-		return nil, fmt.Errorf("invalid client snapshot: pending commands have %d bytes, expected %d, with %d marked as sent", len(snap.Log), size, snap.SentBytes)
-	}
-	return p, nil
 }
 
 // newSession creates the client's session. lis may be configured differently from the client's
@@ -371,7 +337,7 @@ func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *c
 }
 
 // restoreSession resumes a client from its snapshot in this loop.
-func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener, state *command.State, pending *pendingQueue) *session {
+func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener, state *command.State, pending *inflight.Queue) *session {
 	s := snap.newSession(l, files[0], lis, state)
 	l.numSessions++
 	lis.clients.Add(1)
@@ -379,9 +345,9 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	l.proxy.relayedClients.add(s, 1)
 	l.outputBytes += len(s.out.buf)
 	if pending != nil {
-		pending.markForInspection(lis.master)
-		s.stopwatch.answered -= uint32(pending.numClientCommands())
-		s.backend.counters.add(statTakenOver, pending.numClientCommands())
+		lis.master.markForInspection(pending)
+		s.stopwatch.answered -= uint32(pending.NumClientCommands())
+		s.backend.counters.add(statTakenOver, pending.NumClientCommands())
 	}
 	if _, err := l.registerFD(s.fd, s, nil); err != nil {
 		s.pending = pending
@@ -420,7 +386,7 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 
 // restoreUpstream attaches a session to the exclusive upstream that was transferred with it. If
 // that node is no longer the master, the commands in flight are recovered as in a failover.
-func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *pendingQueue) {
+func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *inflight.Queue) {
 	backend := s.backend
 	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), readPending: true}
 	if _, err := l.registerFD(fd, nil, u); err != nil {

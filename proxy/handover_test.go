@@ -194,21 +194,6 @@ func TestHandoverLosesNoCommands(t *testing.T) {
 	}
 }
 
-// The number of outstanding SUBSCRIBE confirmations is encoded with the command that they belong
-// to.
-func TestSnapshotKeepsPendingSubscribeConfirmations(t *testing.T) {
-	p := &pendingQueue{}
-	for _, request := range []string{"SUBSCRIBE a b c", "UNSUBSCRIBE"} {
-		p.push(pendingEntry{kind: command.KindOf([]byte(strings.Fields(request)[0]))}, []byte(encodeCommand(request)))
-	}
-	p.confirmationsLeft = 2
-	var snapshot sessionSnapshot
-	snapshot.Log, snapshot.SentBytes, snapshot.Entries, snapshot.Tx = p.export()
-	if got, err := snapshot.decodePending(); err != nil || got.confirmationsLeft != 2 || got.entries[0].arg != 0 {
-		t.Errorf("decodePending() = %+v, %v; want 2 confirmations left and arg 0", got, err)
-	}
-}
-
 // If the receiver does not know the snapshot version, the client stays in the old process and keeps
 // its state.
 func TestUnknownSnapshotVersionIsRefused(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -36,7 +37,7 @@ func (l *loop) startWaiting(s *session) {
 		s.backend.master.waiting.Add(1)
 		s.wait.heldBytes = len(s.in.buf)
 		if s.pending != nil {
-			s.wait.heldBytes += s.pending.logSize()
+			s.wait.heldBytes += len(s.pending.Bytes())
 		}
 		l.heldBytes += s.wait.heldBytes
 	}
@@ -155,7 +156,7 @@ func (l *loop) tick() {
 			l.resumeAfterRetryDelay(s)
 		}
 		if !s.wait.since.IsZero() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) {
-			l.rejectWaiting(s, replyHoldExpired)
+			l.rejectWaiting(s, inflight.ReplyHoldExpired)
 		}
 	}
 	l.unblockClients()
@@ -188,7 +189,7 @@ func (l *loop) discardInputAndClose(s *session, reason closeReason) {
 // open a little longer, because Redis may skip the remaining commands once it cannot reply.
 func (l *loop) writeClosedExpired(s *session) bool {
 	timeout := l.waitTimeout(s)
-	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.unsent()) == 0) {
+	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.Unsent()) == 0) {
 		if timeout = l.proxy.nodeTimeout; s.sharedState() != nil {
 			timeout = 0
 		}
@@ -208,7 +209,7 @@ func (lis *listener) maxWait() time.Duration {
 // is no master. It is at least sentinel.timeout while the command waits for a connection to a
 // serving master, or for the replies to earlier commands.
 func (l *loop) waitTimeout(s *session) time.Duration {
-	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.currentFullySent()) {
+	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.CurrentFullySent()) {
 		return s.listener.maxWait()
 	}
 	return max(s.listener.maxWait(), l.proxy.nodeTimeout)
@@ -239,7 +240,7 @@ func (s *session) isWaiting() bool {
 
 // rejectWaiting answers all waiting commands of a session with reply. Later commands start a new
 // wait, unless they belong to the same pipeline (see request_abort.go).
-func (l *loop) rejectWaiting(s *session, reply syntheticReply) {
+func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 	if s.listener.tunnel {
 		l.closeSession(s, closeTunnelLost)
 		return
@@ -259,19 +260,17 @@ func (l *loop) rejectWaiting(s *session, reply syntheticReply) {
 	}
 	s.in.abort.reply = reply
 	s.wait.attempts = 0 // they were made for the rejected commands
-	if p := s.pending; p != nil {
-		for i := p.head; i < len(p.entries); i++ {
-			switch e := &p.entries[i]; e.kind {
-			case command.LocalReply:
-			case command.AbortMarker:
-				s.recordAborted(e.kind, false)
-				e.kind = command.LocalReply
-			case command.VerifyRole, command.Internal:
-				p.sentOff = len(p.log)
-			default:
-				s.recordAborted(e.kind, e.arg != 0)
-				e.kind, e.arg = command.LocalReply, uint16(reply)
-			}
+	for e := range s.pending.All() {
+		switch {
+		case e.Kind == command.LocalReply:
+		case e.Kind == command.AbortMarker:
+			s.recordAborted(e.Kind, false)
+			e.Answer(e.Reply())
+		case e.IsInternal():
+			s.pending.MarkSent(len(s.pending.Unsent()))
+		default:
+			s.recordAborted(e.Kind, e.HasArg())
+			e.Answer(reply)
 		}
 	}
 	if s.phase == phaseRetryWait {
@@ -368,7 +367,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 		l.finishWaiting(s)
 		l.flush(s)
 		l.scheduleRead(s)
-		if s.pending.hasRetries() && u.isDrainedFor(s) {
+		if s.pending.HasRetries() && u.isDrainedFor(s) {
 			l.retryRefused(s) // the last reply arrived while the upstream was suspended
 		}
 	case v.Serving() && u.shared != nil, !v.Serving() && s.awaitsReplica():
@@ -398,7 +397,7 @@ func (s *session) hasInterruptedReply() bool {
 func (l *loop) startWaitingIfSuspended(s *session) {
 	switch u := s.upstream; {
 	case u == nil || u.usable() || s.listener.tunnel:
-	case u.shared == nil && u.state == upstreamSuspended && !s.pending.currentFullySent():
+	case u.shared == nil && u.state == upstreamSuspended && !s.pending.CurrentFullySent():
 		l.startWaiting(s)
 	case s.hasUnsentInput() && s.cannotBeServed() && !s.midReply():
 		l.startWaiting(s) // its input is held behind replies that a frozen master may never send

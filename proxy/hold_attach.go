@@ -129,12 +129,12 @@ func (l *loop) attachTo(s *session, u *upstream) bool {
 	}
 	l.finishWaiting(s)
 	if s.pending != nil {
-		s.pending.rewind()
+		s.pending.Rewind()
 		s.stopwatch.sentAt = 0
 		if u.shared != nil {
 			l.restoreLabels(s)
 		}
-		if s.pending.hasWrite(s.backend.master) {
+		if s.hasPendingWrite() {
 			s.lastSend.recordWrite(u)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"syscall"
+
+	"holdfast/proxy/internal/inflight"
 )
 
 // A client's FIN arrives only after all the data that it has sent. holdfast therefore keeps reading
@@ -52,7 +54,7 @@ func (in *clientInput) unparsedChunks() [][]byte {
 
 // hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
-	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.unsent()) > 0
+	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
 }
 
 // hasHeldInput reports whether the wait timer runs for input that still cannot be sent.
@@ -169,7 +171,7 @@ func (l *loop) enforceHoldLimit() {
 		excess -= heldBytes(s)
 		switch {
 		case !s.wait.since.IsZero():
-			l.rejectWaiting(s, replyHoldFull)
+			l.rejectWaiting(s, inflight.ReplyHoldFull)
 		case !s.backend.view.Serving():
 			l.closeSession(s, closeSlowClient) // its backlog cannot shrink, because it does not read its replies
 		}

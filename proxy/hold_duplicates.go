@@ -30,7 +30,7 @@ func (l *loop) warnOfDuplicateWrites(s *session) {
 func (s *session) hasDuplicateWrite() bool {
 	parts := s.in.unparsedChunks()
 	if s.pending != nil {
-		parts = slices.Insert(parts, 0, s.pending.log[s.pending.headOff:])
+		parts = slices.Insert(parts, 0, s.pending.Bytes())
 	}
 	type digest struct {
 		sum  uint64

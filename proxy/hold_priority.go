@@ -40,11 +40,10 @@ func (s *session) hasReconnectPriority() bool {
 	if s.state.ReceivesPushes() {
 		return true
 	}
-	p := s.pending
-	if p == nil || p.empty() || p.entries[p.head].kind != command.Plain || p.entries[p.head].flags&flagLarge != 0 {
-		return false
+	for first, cmd := range s.pending.All() {
+		return first.Kind == command.Plain && s.backend.master.commandTable.Load().Reissue(cmd, 0) != nil
 	}
-	return s.backend.master.commandTable.Load().Reissue(p.log[p.headOff:p.headOff+int(p.entries[p.head].size)], 0) != nil
+	return false
 }
 
 // priorityReconnectDone records that one prioritized session was attached or refused, or that one

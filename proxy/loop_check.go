@@ -116,7 +116,7 @@ func (l *loop) checkBackendCounters(backend *backend) error {
 	var inFlight, waiting int
 	var pinned [command.PinCount]int
 	for s := range l.sessionsOf(backend) {
-		inFlight += s.numOutstanding()
+		inFlight += s.pending.NumClientCommands()
 		waiting += oneIf(!s.wait.since.IsZero())
 		pinned[s.pin.reason]++
 	}

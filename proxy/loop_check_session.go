@@ -4,14 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-
-	"holdfast/proxy/command"
 )
 
 // checkEssentials checks the invariants that are cheap enough for any number of sessions.
 func (s *session) checkEssentials() error {
-	if counted := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && counted != uint32(s.numOutstanding()) {
-		return fmt.Errorf("counters: %d of the session's commands are unanswered, but %d are pending", counted, s.numOutstanding())
+	if counted := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && counted != uint32(s.pending.NumClientCommands()) {
+		return fmt.Errorf("counters: %d of the session's commands are unanswered, but %d are pending", counted, s.pending.NumClientCommands())
 	}
 	if u := s.upstream; u != nil && u.usable() && !s.hasPlainState() && (u.shared != nil || u.stateVersion != s.state.Version()) {
 		return errors.New("connection state: the upstream lacks the session's state")
@@ -19,18 +17,9 @@ func (s *session) checkEssentials() error {
 	return nil
 }
 
-// numOutstanding returns the number of the client's commands in the pending queue.
-func (s *session) numOutstanding() int {
-	if s.pending == nil {
-		return 0
-	}
-	return s.pending.numClientCommands()
-}
-
 // sessionChecks run in order. Each may rely on the earlier ones.
 var sessionChecks = [...]func(*loop, *session) error{
 	(*loop).checkPhase,
-	(*loop).checkPendingCursors,
 	(*loop).checkMembership,
 	(*loop).checkPoolKey,
 	(*loop).checkWait,
@@ -72,37 +61,13 @@ func (l *loop) checkPhase(s *session) error {
 	return nil
 }
 
-// checkPendingCursors checks that the indexes and offsets of the pending queue are ordered and
-// refer to the same commands.
-func (l *loop) checkPendingCursors(s *session) error {
-	switch p := s.pending; {
-	case p == nil:
-	case p.head < 0 || p.head > p.current || p.current > len(p.entries) || p.headOff < 0 || p.headOff > p.sentOff || p.sentOff > len(p.log):
-		return errors.New("pending queue: the cursors are out of order")
-	case s.listener.tunnel: // its bytes have no entries
-	case p.offsetOf(len(p.entries)) != len(p.log):
-		return errors.New("pending queue: the sizes of the entries do not add up to the log")
-	case p.offsetOf(p.current) != p.currentOff:
-		return errors.New("pending queue: currentOff is not the offset of the current entry")
-	case s.sharedState() == nil:
-	case p.firstUnsent < p.head || p.firstUnsent > len(p.entries) || p.offsetOf(p.firstUnsent) != p.firstUnsentOff || p.firstUnsentOff < p.sentOff:
-		return errors.New("pending queue: firstUnsent is not the first entry with no bytes written")
-	}
-	return nil
-}
-
-// offsetOf returns the offset in the log at which entry i begins.
-func (p *pendingQueue) offsetOf(i int) int {
-	off := p.headOff
-	for _, e := range p.entries[p.head:i] {
-		off += int(e.size)
-	}
-	return off
-}
-
-// checkMembership checks that a shared upstream's lists agree with the session.
+// checkMembership checks the pending queue, and that a shared upstream's lists agree with it.
 func (l *loop) checkMembership(s *session) error {
 	sh, m := s.sharedState(), &s.membership
+	sent, err := s.pending.Check(sh != nil)
+	if err != nil {
+		return err
+	}
 	if sh == nil {
 		if m.queued || m.parked {
 			return errors.New("membership: a session without a shared upstream is marked as queued or parked")
@@ -121,7 +86,7 @@ func (l *loop) checkMembership(s *session) error {
 	case m.parked && !(s.upstream.writeBlocked && slices.Contains(sh.parked, s)):
 		return errors.New("queues: the session is marked as parked, but no full socket lists it")
 	}
-	if listed, sent := sh.replyOrder.numRepliesFor(s), s.pending.numSharedRepliesDue(); listed != sent {
+	if listed := sh.replyOrder.numRepliesFor(s); listed != sent {
 		return fmt.Errorf("reply order: the upstream expects %d replies for a session that awaits %d", listed, sent)
 	}
 	return nil
@@ -132,15 +97,6 @@ func (o *replyOrder) numRepliesFor(s *session) (n int) {
 		if run.session == s {
 			n += run.count
 		}
-	}
-	return n
-}
-
-// numSharedRepliesDue returns how many unanswered commands were written, at least in part, to a
-// shared upstream. p may be nil.
-func (p *pendingQueue) numSharedRepliesDue() (n int) {
-	for i := 0; p != nil && p.current+i < p.firstUnsent; i++ {
-		n += oneIf(p.entries[p.current+i].kind != command.LocalReply)
 	}
 	return n
 }
@@ -216,15 +172,15 @@ func (l *loop) checkPendingWakeUp(s *session) error {
 	case p == nil || s.closure.closing:
 	case s.phase == phaseIdle:
 		return errors.New("wake-up: the session has pending commands, but has not requested an upstream")
-	case !s.listener.tunnel && (p.empty() || p.headIsSynthetic()) && !s.midReply() && s.readPos.batch == nil:
+	case !s.listener.tunnel && (p.Empty() || p.HeadIsSynthetic()) && !s.midReply() && s.readPos.batch == nil:
 		return errors.New("wake-up: the pending queue is empty or begins with a synthetic reply that could be sent")
 	case u == nil || !u.usable() || s.phase == phaseRetryWait:
-	case p.hasRetries():
-		if p.current == len(p.entries) && u.streamMode == streamNone && len(u.in) == 0 { // the rest of a message triggers the retry
+	case p.HasRetries():
+		if p.Current() == nil && u.streamMode == streamNone && len(u.in) == 0 { // the rest of a message triggers the retry
 			return errors.New("wake-up: refused commands await no reply, but no retry is scheduled")
 		}
 	case s.in.scheduled: // the commands that label a spare are sent with the client's next one
-	case len(p.unsent()) > 0 && (u.shared == nil && !u.writeBlocked || u.shared != nil && !s.membership.queued):
+	case len(p.Unsent()) > 0 && (u.shared == nil && !u.writeBlocked || u.shared != nil && !s.membership.queued):
 		return errors.New("wake-up: the session has unsent commands, but is neither a writer nor waiting for a full socket")
 	}
 	return nil
@@ -272,8 +228,7 @@ func (s *session) describe() string {
 	text := fmt.Sprintf("session on fd %d: phase %d, pin %v, input %d+%d bytes, mayHaveMore %t, stalled %t, output %d bytes",
 		s.fd, s.phase, s.pin.reason, len(s.in.buf), s.in.backlog.size, s.in.mayHaveMore, s.in.stalled, s.out.size())
 	if p := s.pending; p != nil {
-		text += fmt.Sprintf("; entries: head %d, current %d, firstUnsent %d of %d; log: head %d, current %d, sent %d, firstUnsent %d of %d",
-			p.head, p.current, p.firstUnsent, len(p.entries), p.headOff, p.currentOff, p.sentOff, p.firstUnsentOff, len(p.log))
+		text += fmt.Sprintf("; %d commands, retries %t", p.Len(), p.HasRetries())
 	}
 	if s.upstream != nil {
 		text += "; " + s.upstream.describe()

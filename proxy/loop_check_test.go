@@ -32,7 +32,7 @@ func TestCheckReportsCorruptState(t *testing.T) {
 		env.runOnLoop(l, func(l *loop) {
 			var idle, busy *session
 			for s := range l.allSessions() {
-				if s.pending.awaitsSharedReply() {
+				if s.pending.AwaitsSharedReply() {
 					busy = s
 				} else if s.sharedState() != nil {
 					idle = s
@@ -65,7 +65,10 @@ func expectCorruptionReported(t *testing.T, l *loop, idle, busy *session) {
 		{"membership:", func() func() { return swap(&u.shared.members, nil) }},
 		{"pool key:", func() func() { return swap(&u.shared.pool.key.db, 3) }},
 		{"reply order:", func() func() { return swap(&order.runs[order.head].count, 2) }},
-		{"pending queue:", func() func() { return swap(&busy.pending.sentOff, len(busy.pending.log)+1) }},
+		{"pending queue:", func() func() {
+			busy.pending.MarkSent(1)
+			return func() { busy.pending.MarkSent(-1) }
+		}},
 		{"superseded View:", func() func() { return swap(&u.view, &sentinel.View{}) }},
 		{"descriptors:", func() func() { return swap(&idle.fd, busy.fd) }},
 		{"counters: output bytes", func() func() { return swap(&l.outputBytes, 1) }},

@@ -25,7 +25,7 @@ func (env *testEnv) largestBuffers() (in, out int) {
 					out = max(out, cap(s.out.buf))
 					in = max(in, cap(s.in.buf))
 					if s.pending != nil {
-						in = max(in, cap(s.pending.log))
+						in = max(in, s.pending.Capacity())
 					}
 				}
 			}

@@ -112,7 +112,7 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 		if s.pending == nil {
 			s.pending = l.buffers.getPending()
 		}
-		s.pending.appendAll(pending)
+		s.pending.AppendAll(pending)
 		l.buffers.putPending(pending)
 	}
 	l.flush(s)
@@ -123,7 +123,7 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 // the node refuses it, the session leaves the upstream.
 func (l *loop) enqueueRequired(s *session, cmd []byte) {
 	l.enqueueInternal(s, cmd)
-	s.pending.last().arg = argMustSucceed
+	s.pending.Last().SetRequired()
 }
 
 // leaseWhenIdle leases a shared upstream to the waiter once no session has pending commands on it.

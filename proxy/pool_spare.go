@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -78,11 +79,8 @@ func (l *loop) restoreLabel(s *session, cmd []byte) {
 // pending.
 func (l *loop) restoreLabels(s *session) {
 	var restore [][]byte
-	at := s.pending.headOff
-	for _, e := range s.pending.entries[s.pending.head:] {
-		cmd := s.pending.log[at : at+int(e.size)]
-		at += len(cmd)
-		if e.kind != command.Client && e.kind != command.Hello {
+	for e, cmd := range s.pending.All() {
+		if e.Kind != command.Client && e.Kind != command.Hello {
 			continue
 		}
 		if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
@@ -99,7 +97,7 @@ func (l *loop) enqueueInternal(s *session, cmd []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
-	s.pending.push(pendingEntry{kind: command.Internal}, cmd)
+	s.pending.Push(inflight.Entry{Kind: command.Internal}, cmd)
 }
 
 // releaseAsSpare turns an upstream that a session no longer needs into a spare.

@@ -23,7 +23,7 @@ func TestSpareIsLabeledWithoutCommand(t *testing.T) {
 		l.flushOrRetire(u) // it becomes a spare without the client's name
 		s.setPin(command.PinBlocking)
 		l.requestUpstream(s)
-		tookSpare = s.upstream != nil && s.pending.hasOnlyInternal()
+		tookSpare = s.upstream != nil && s.pending.HasOnlyInternal()
 	})
 	if !tookSpare {
 		t.Fatal("the session took no spare that needs a label")

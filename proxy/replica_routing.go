@@ -9,6 +9,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
@@ -259,21 +260,21 @@ func (pool *replicaPool) findConn(addr string) *replicaConn {
 // client has tried to read from a replica. A client that only writes causes no query.
 func (l *loop) queryMasterOffset(s *session) {
 	p := s.pending
-	if p == nil || p.empty() || p.last().flags&flagOffsetQuery != 0 {
+	if p == nil || p.Empty() || p.Last().Has(inflight.OffsetQuery) {
 		return
 	}
 	if s.listener.cfg.Consistency == config.Eventual {
 		s.readPos.replPosition = replPosition{}
 		return
 	}
-	for _, e := range p.entries[p.head:] {
-		if e.kind != command.Select && e.kind != command.Internal { // any other command may write, read, or subscribe to other clients' writes
+	for e := range p.All() {
+		if e.Kind != command.Select && e.Kind != command.Internal { // any other command may write, read, or subscribe to other clients' writes
 			s.readPos.replPosition = unknownPosition
 		}
 	}
-	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.blocksPipeline() && !p.hasRetries() {
+	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.BlocksPipeline() && !p.HasRetries() {
 		l.enqueueInternal(s, cmdOffsetQuery)
-		p.last().flags |= flagOffsetQuery
+		p.Last().Flags |= inflight.OffsetQuery
 		s.readPos.wantsOffset = false
 	}
 }
@@ -289,7 +290,7 @@ func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
 		l.logOffsetUnknown(u.backend, u.view.Master, reply)
 		return
 	}
-	if s.pending == nil || s.pending.empty() {
+	if s.pending == nil || s.pending.Empty() {
 		s.readPos.replPosition, s.readPos.observedAt = info.replPosition, l.now.UnixNano()
 	}
 	if u.usable() && u.view == u.backend.view {

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -21,13 +22,13 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 		return true
 	case streamDiscard:
 		switch p := s.pending; {
-		case p == nil || p.currentEntry() == nil:
-		case p.hasRetries():
-			u.processReplyAfterRefusal(nil)
-		case p.currentEntry().inspect && u.state != upstreamDead:
+		case p == nil || p.Current() == nil:
+		case p.HasRetries():
+			p.SkipReply(nil, s.backend.master.commandTable.Load(), s.state.InMulti())
+		case p.Current().Inspect && u.state != upstreamDead:
 			l.retryAfterRoleMismatch(u) // see inspectLargeReply
 		default:
-			u.applyDiscardedReply(p.currentEntry())
+			u.applyDiscardedReply(p.Current())
 		}
 		return false
 	case streamNone:
@@ -44,18 +45,18 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	if u.hasUnknownState() {
 		return true
 	}
-	if p == nil || !p.currentFullySent() {
+	if p == nil || !p.CurrentFullySent() {
 		return l.handleEarlyReply(u, typ, frame)
 	}
-	e := p.currentEntry()
-	if s.auth.access == accessNeedsLogin && typ != '-' && e.kind != command.Reset && e.kind != command.Internal {
+	e := p.Current()
+	if s.auth.access == accessNeedsLogin && typ != '-' && e.Kind != command.Reset && e.Kind != command.Internal {
 		s.setLoginRequired(false) // the password was removed, or the client has logged in
 	}
 	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // must be decided before an EXEC clears the transaction state
 	if s.listener.cfg.MaxUnreplicated > 0 && s.isReplicatedWrite(frame) {
 		s.ackTracker().recordWrite(l.now)
 	}
-	if e.kind == command.Plain && e.arg == 0 && !e.inspect && typ != '-' && !u.staleMaster && !p.hasRetries() && !s.state.Transient() {
+	if e.Kind == command.Plain && !e.HasArg() && !e.Inspect && typ != '-' && !u.staleMaster && !p.HasRetries() && !s.state.Transient() {
 		return s.completeCommand()
 	}
 	return l.processSpecialReply(u, e, typ, frame)
@@ -68,12 +69,12 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 func (l *loop) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bool) {
 	s := u.session
 	u.setState(upstreamDead)
-	if typ != '-' || s.pending == nil || s.pending.currentEntry() == nil {
+	if typ != '-' || s.pending == nil || s.pending.Current() == nil {
 		l.reportUnexpectedReply(u, frame, "closing the client connection")
 		s.closure.reason = closeStrayReply
 		return false
 	}
-	if s.in.partial == partialStreamed && s.pending.current == len(s.pending.entries)-1 {
+	if s.in.partial == partialStreamed && s.pending.CurrentIsLast() {
 		s.in.partial = partialDiscarded
 	}
 	return s.completeCommand()
@@ -88,19 +89,19 @@ func (l *loop) reportUnexpectedReply(u *upstream, frame []byte, action string) {
 
 // processSpecialReply is the part of processReply for replies that affect the connection state or
 // reveal something about the node.
-func (l *loop) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame []byte) bool {
+func (l *loop) processSpecialReply(u *upstream, e *inflight.Entry, typ byte, frame []byte) bool {
 	s, p := u.session, u.session.pending
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-ERR Protocol error")) {
 		u.tainted = true // Redis closes the connection after this error
 	}
-	if p.hasRetries() {
-		u.processReplyAfterRefusal(frame)
+	if p.HasRetries() {
+		p.SkipReply(frame, s.backend.master.commandTable.Load(), s.state.InMulti())
 		return false
 	}
 	if u.handleMissingReply(e, frame) {
 		return false
 	}
-	if e.kind == command.Internal {
+	if e.Kind == command.Internal {
 		l.processInternalReply(u, e, typ, frame)
 		return false
 	}
@@ -108,11 +109,11 @@ func (l *loop) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame
 		return false
 	}
 	if s.state.InMulti() && string(frame) == "+QUEUED\r\n" {
-		s.state.Queue(e.kind, p.currentCommand(), l.proxy.replayBytes, command.Pin(e.arg))
+		s.state.Queue(e.Kind, p.CurrentCommand(), l.proxy.replayBytes, e.Pin())
 		return s.completeCommand()
 	}
 	if typ == '-' {
-		s.state.Refuse(e.kind, frame)
+		s.state.Refuse(e.Kind, frame)
 		if bytes.HasPrefix(frame, []byte("-BUSY ")) || bytes.HasPrefix(frame, []byte("-NOSCRIPT ")) {
 			u.replaceIfServerInfoMissing()
 		}
@@ -121,40 +122,39 @@ func (l *loop) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame
 		return false
 	}
 	rewritten, stale := l.rewriteReply(u, e, frame), u.isStaleWriteReply(s, frame)
-	switch e.kind {
+	switch e.Kind {
 	case command.ClientReply:
 		if typ != '-' {
-			return u.applyReplyMode(replyMode(e.arg))
+			return u.applyReplyMode(replyMode(e.ReplyMode()))
 		}
 	case command.NullExec:
 		u.applyNullExec(e, typ)
 		return false
 	case command.AbortMarker:
-		e.kind = command.LocalReply
+		e.Answer(e.Reply())
 		return false
 	case command.VerifyRole:
 		u.applyRoleCheck(typ, frame)
 		return false
-	case command.Subscribe, command.Unsubscribe:
-		p.confirmationsLeft = 0 // handlePush handles confirmations, so this reply is an error
+	case command.Subscribe, command.Unsubscribe: // handlePush handles confirmations, so this reply is an error
 	case command.Exec:
 		if u.applyExec(typ, frame); s.state.ExecInProgress() {
 			return u.beginExtraExecReplies(e)
 		}
 	case command.Auth, command.Hello, command.Reset:
-		u.applyLoginReply(e.kind, typ, frame)
+		u.applyLoginReply(e.Kind, typ, frame)
 	default:
 		if typ != '-' {
 			u.applySuccess(e)
-		} else if e.kind == command.Script {
-			s.backend.master.scripts.observe(p.currentCommand(), frame)
+		} else if e.Kind == command.Script {
+			s.backend.master.scripts.observe(p.CurrentCommand(), frame)
 		}
 	}
-	if e.kind != command.Client {
+	if e.Kind != command.Client {
 		s.state.ConsumeCaching()
 	}
-	if stale || e.flags&flagWaitBarrier != 0 && typ != '-' {
-		p.currentEntry().markStale(p.currentCommand())
+	if stale || e.Has(inflight.WaitBarrier) && typ != '-' {
+		p.Current().AnswerStale(p.CurrentCommand())
 		return false
 	}
 	if !s.completeCommand() {
@@ -165,36 +165,36 @@ func (l *loop) processSpecialReply(u *upstream, e *pendingEntry, typ byte, frame
 }
 
 // applySuccess records the effects of a command that succeeded.
-func (u *upstream) applySuccess(e *pendingEntry) {
+func (u *upstream) applySuccess(e *inflight.Entry) {
 	s := u.session
-	if e.kind.Stateful() {
-		u.applyStateChange(e.kind)
+	if e.Kind.Stateful() {
+		u.applyStateChange(e.Kind)
 	}
-	if e.arg != 0 {
-		s.pinPermanently(command.Pin(e.arg))
+	if e.HasArg() {
+		s.pinPermanently(e.Pin())
 	}
-	if e.kind == command.Script {
-		s.backend.master.scripts.observe(s.pending.currentCommand(), nil)
+	if e.Kind == command.Script {
+		s.backend.master.scripts.observe(s.pending.CurrentCommand(), nil)
 	}
 }
 
 // processInternalReply handles the reply to an internal command.
-func (l *loop) processInternalReply(u *upstream, e *pendingEntry, typ byte, frame []byte) {
-	s, flags := u.session, e.flags
-	if e.arg != 0 && typ == '-' {
+func (l *loop) processInternalReply(u *upstream, e *inflight.Entry, typ byte, frame []byte) {
+	s, flags := u.session, e.Flags
+	if e.Required() && typ == '-' {
 		s.ensureState().MarkUnknown()
 		u.setState(upstreamRejected)
 	}
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-BUSY ")) {
 		u.wrongLabel, u.tainted = true, true
 	}
-	if flags&flagOrderCheck != 0 {
+	if flags&inflight.OrderCheck != 0 {
 		u.shared.finishOrderCheck(s)
 	}
-	if s.pending.pop(); flags&flagWaitBarrier != 0 && typ == '-' {
+	if s.pending.Pop(); flags&inflight.WaitBarrier != 0 && typ == '-' {
 		l.onWaitBarrierRefused(s, frame)
 	}
-	if flags&flagOffsetQuery != 0 {
+	if flags&inflight.OffsetQuery != 0 {
 		l.onMasterOffset(u, s, frame)
 	}
 }
@@ -217,12 +217,12 @@ func (u *upstream) applyExec(typ byte, frame []byte) {
 
 // beginExtraExecReplies handles an EXEC reply that will be followed by more elements than its
 // header announced (see command.State.ExecInProgress), and reports whether to deliver it.
-func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
+func (u *upstream) beginExtraExecReplies(e *inflight.Entry) (deliver bool) {
 	s := u.session
 	if u.staleMaster {
-		e.arg = uint16(replyStaleMaster)
+		e.SetReply(inflight.ReplyStaleMaster)
 	}
-	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
+	deliver = !e.HasArg() && s.out.replyMode == replyModeOn
 	s.out.needsAck = deliver && s.out.needsAck
 	return deliver
 }
@@ -230,13 +230,13 @@ func (u *upstream) beginExtraExecReplies(e *pendingEntry) (deliver bool) {
 // processExtraExecReply handles an element of an EXEC reply beyond those that its header announced;
 // see command.State.ExecInProgress. The client gets either the whole reply or none of it.
 func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
-	e := s.pending.currentEntry()
-	deliver = e.arg == 0 && s.out.replyMode == replyModeOn
+	e := s.pending.Current()
+	deliver = !e.HasArg() && s.out.replyMode == replyModeOn
 	s.state.ApplyResult(frame, s.backend.master.scripts.observe)
 	switch {
 	case s.state.ExecInProgress():
-	case e.arg != 0:
-		e.markStale(nil)
+	case e.HasArg():
+		e.AnswerStale(nil)
 	default:
 		s.completeCommand()
 	}
@@ -249,41 +249,30 @@ func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 // streamed reply, frame is nil and the result is false: the client must get the rest, and the write
 // was executed before the reply began.
 func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
-	if !u.staleMaster || len(frame) == 0 || s.pending == nil || s.pending.currentEntry() == nil {
+	if !u.staleMaster || len(frame) == 0 || s.pending == nil || s.pending.Current() == nil {
 		return false
 	}
-	m, e, cmd := u.backend.master, s.pending.currentEntry(), s.pending.currentCommand()
+	m, e, cmd := u.backend.master, s.pending.Current(), s.pending.CurrentCommand()
 	switch {
-	case e.kind == command.Exec:
+	case e.Kind == command.Exec:
 		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.AllQueued(m.isRepeatable)
-	case e.kind == command.Multi || e.kind.Resendable(cmd):
-		return false
-	case frame[0] == '-' && !m.allowsCustomErrors(e, cmd):
+	case frame[0] == '-' && !e.AllowsCustomErrors(cmd, m.commandTable.Load()):
 		return false
 	case resp.IsNull(frame) && m.route(cmd).Blocks:
 		return false // a blocking command that timed out has not consumed anything
 	}
-	return !m.isRepeatable(cmd)
+	return !e.ChangesNothing(cmd, m.commandTable.Load())
 }
 
 // applyDiscardedReply handles the end of a large reply that was discarded, usually because of
 // isStaleWriteReply. The node has still executed the command.
-func (u *upstream) applyDiscardedReply(e *pendingEntry) {
-	if e.kind == command.Exec {
+func (u *upstream) applyDiscardedReply(e *inflight.Entry) {
+	if e.Kind == command.Exec {
 		u.applyExec(u.scanner.Type(), nil)
 	} else {
 		u.applySuccess(e)
 	}
-	e.markStale(u.session.pending.currentCommand())
-}
-
-// markStale replaces the undelivered reply to cmd with a synthetic reply.
-func (e *pendingEntry) markStale(cmd []byte) {
-	reply := replyStaleMaster
-	if e.kind == command.Wait {
-		reply = zeroWaitReply(cmd)
-	}
-	e.kind, e.arg = command.LocalReply, uint16(reply)
+	e.AnswerStale(u.session.pending.CurrentCommand())
 }
 
 // applyStateChange applies a successful command to the connection state.
@@ -295,7 +284,7 @@ func (u *upstream) applyStateChange(k command.Kind) {
 	case command.Discard:
 		state.End()
 	default:
-		cmd := s.pending.currentCommand()
+		cmd := s.pending.CurrentCommand()
 		if len(cmd) > 0 {
 			state.Accept(k, cmd)
 		} else {
@@ -332,7 +321,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 		u.setState(upstreamDraining)
 		return
 	}
-	s.ensureState().Accept(k, s.pending.currentCommand())
+	s.ensureState().Accept(k, s.pending.CurrentCommand())
 	switch {
 	case u.roleVerified && u.id != 0:
 	case u.isUncheckedReplica():
@@ -351,7 +340,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 // applyRoleCheck handles the reply to the HELLO that holdfast sends after the client's AUTH.
 func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 	u.roleVerified = true
-	u.session.pending.pop()
+	u.session.pending.Pop()
 	if typ != '-' {
 		u.id, _ = replaceMapInt(frame, "id", 0)
 		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
@@ -369,15 +358,16 @@ func (u *upstream) rejectRole(reason string) {
 }
 
 // applyNullExec handles the reply to a DISCARD that was sent in place of an EXEC.
-func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
+func (u *upstream) applyNullExec(e *inflight.Entry, typ byte) {
 	s := u.session
-	e.kind, e.arg = command.LocalReply, uint16(replyNullExec)
-	if typ == '-' {
-		e.arg = uint16(replyExecWithoutMulti) // the WATCH remains lost
+	switch {
+	case typ == '-':
+		e.Answer(inflight.ReplyExecWithoutMulti) // the WATCH remains lost
 		return
-	}
-	if s.state.Aborts() {
-		e.arg = uint16(replyExecAbort)
+	case s.state.Aborts():
+		e.Answer(inflight.ReplyExecAbort)
+	default:
+		e.Answer(inflight.ReplyNullExec)
 	}
 	s.state.End()
 }
@@ -385,7 +375,7 @@ func (u *upstream) applyNullExec(e *pendingEntry, typ byte) {
 // completeCommand removes the first entry, which the server has answered, and reports whether to
 // deliver the reply to the client.
 func (s *session) completeCommand() (deliver bool) {
-	s.pending.pop()
+	s.pending.Pop()
 	s.wait.attempts = 0
 	s.backend.countAnswered(s, 1)
 	return s.consumeReplyMode()
@@ -426,26 +416,21 @@ func (u *upstream) handlePush(frame []byte) (isPush, deliver bool) {
 func (u *upstream) confirmSubscription(kind, channel []byte) (deliver bool) {
 	s := u.session
 	state := s.ensureState()
-	var e *pendingEntry
+	var e *inflight.Entry
 	if s.pending != nil {
-		if e = s.pending.currentEntry(); e != nil && !e.kind.Subscription() {
+		if e = s.pending.Current(); e != nil && !e.Kind.Subscription() {
 			e = nil
 		}
 	}
-	if e != nil && s.pending.confirmationsLeft == 0 {
-		s.pending.confirmationsLeft = state.Confirmations(s.pending.currentCommand())
-	}
-	afterRefusal := e != nil && s.pending.hasRetries()
+	last := e != nil && s.pending.Confirm(state.Confirmations)
+	afterRefusal := e != nil && s.pending.HasRetries()
 	if !afterRefusal {
 		state.Confirm(kind, channel)
 	}
-	if e == nil {
-		return true
-	}
-	switch s.pending.confirmationsLeft--; {
-	case s.pending.confirmationsLeft > 0:
+	switch {
+	case !last:
 	case afterRefusal:
-		s.pending.markForRetry()
+		s.pending.MarkForRetry()
 	default:
 		s.completeCommand()
 	}
@@ -460,10 +445,10 @@ func (s *session) expectsMessages() bool {
 	if s.state.Subscribed() {
 		return true
 	}
-	if s.pending == nil || s.pending.currentEntry() == nil {
+	if s.pending == nil || s.pending.Current() == nil {
 		return !s.state.Known() // a transaction too large to be retained may have subscribed
 	}
-	return s.pending.currentEntry().kind.Subscription()
+	return s.pending.Current().Kind.Subscription()
 }
 
 func firstLine(frame []byte) string {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
 // This file handles what follows a reply: the synthetic replies queued behind it, and any work that
@@ -18,15 +19,15 @@ func (l *loop) sendSyntheticReplies(s *session) bool {
 	if s.out.notificationPending {
 		l.notifyFailover(s)
 	}
-	for p := s.pending; p != nil && !p.empty(); {
-		if !p.headIsSynthetic() {
+	for p := s.pending; p != nil && !p.Empty(); {
+		if !p.HeadIsSynthetic() {
 			return true
 		}
-		reply, numReplies := syntheticReply(p.entries[p.head].arg), 0
-		text := reply.encode(s, l.now)
-		for !p.empty() && p.headIsSynthetic() && syntheticReply(p.entries[p.head].arg) == reply { // there may be a million after a failover
-			s.backend.countRefused(s, reply.refuseReason())
-			if p.pop(); s.consumeReplyMode() {
+		reply, numReplies := p.Current().Reply(), 0
+		text := s.encodeReply(reply, l.now)
+		for !p.Empty() && p.HeadIsSynthetic() && p.Current().Reply() == reply { // there may be a million after a failover
+			s.backend.countRefused(s, refuseReasonOf(reply))
+			if p.Pop(); s.consumeReplyMode() {
 				numReplies++
 			}
 		}
@@ -89,7 +90,7 @@ func (l *loop) afterReplies(u *upstream) {
 		return
 	}
 	switch {
-	case u.state == upstreamRejected || (!u.usable() || s.pending.hasRetries()) && u.isDrainedFor(s):
+	case u.state == upstreamRejected || (!u.usable() || s.pending.HasRetries()) && u.isDrainedFor(s):
 		l.retryRefused(s)
 	case s.in.mayHaveMore:
 		l.scheduleRead(s)
@@ -113,11 +114,11 @@ func (l *loop) retryRefused(s *session) {
 // replies for a session, so that the session need not wait for it.
 func (u *upstream) isDrainedFor(s *session) bool {
 	p := s.pending
-	replyDue := p != nil && p.currentFullySent()
+	replyDue := p != nil && p.CurrentFullySent()
 	if u.shared != nil {
 		// The rest of a partially written command can still be written if the same server process
 		// serves again.
-		return !replyDue && (p == nil || len(p.partialRemainder()) == 0)
+		return !replyDue && (p == nil || len(p.PartialRemainder()) == 0)
 	}
 	return !replyDue && u.state != upstreamSuspended && u.state != upstreamClosedByNode && u.streamMode == streamNone && len(u.in) == 0
 }
@@ -131,6 +132,6 @@ func (l *loop) sendRoleCheck(s *session) {
 	}
 	s.in.stall()
 	s.pending = l.buffers.getPending()
-	s.pending.push(pendingEntry{kind: command.VerifyRole, flags: flagBlocksPipeline}, command.Encode("HELLO", proto))
+	s.pending.Push(inflight.Entry{Kind: command.VerifyRole, Flags: inflight.BlocksPipeline}, command.Encode("HELLO", proto))
 	l.flush(s)
 }

@@ -6,6 +6,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -24,17 +25,14 @@ func (m *master) needsNoInspection(cmd []byte) bool {
 func (m *master) isRepeatable(cmd []byte) bool { return m.commandTable.Load().Repeatable(cmd) }
 
 // needsInspection reports whether the reply to e, the current entry, must be inspected.
-func (s *session) needsInspection(e *pendingEntry) bool {
-	return e.inspect || e.kind == command.Hello || e.kind == command.Exec && !s.state.AllQueued(s.backend.master.needsNoInspection)
+func (s *session) needsInspection(e *inflight.Entry) bool {
+	return e.Inspect || e.Kind == command.Hello || e.Kind == command.Exec && !s.state.AllQueued(s.backend.master.needsNoInspection)
 }
 
-// markForInspection recomputes the inspect flag of entries handed over by another process.
-func (p *pendingQueue) markForInspection(m *master) {
-	at := p.headOff
-	for i := p.head; i < len(p.entries); i++ {
-		e := &p.entries[i]
-		e.inspect = e.kind == command.Plain && e.size > 0 && e.flags&flagLarge == 0 && !m.needsNoInspection(p.log[at:at+int(e.size)])
-		at += int(e.size)
+// markForInspection recomputes Inspect for commands that another process has handed over.
+func (m *master) markForInspection(p *inflight.Queue) {
+	for e, cmd := range p.All() {
+		e.Inspect = e.Kind == command.Plain && len(cmd) > 0 && !m.needsNoInspection(cmd)
 	}
 }
 
@@ -56,10 +54,10 @@ func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 
 // replyContradictsRole is like replyReportsReplica for the complete reply to the current entry,
 // which may be an EXEC.
-func (u *upstream) replyContradictsRole(e *pendingEntry, frame []byte) bool {
+func (u *upstream) replyContradictsRole(e *inflight.Entry, frame []byte) bool {
 	s, m := u.session, u.backend.master
-	if e.kind != command.Exec {
-		return m.replyReportsReplica(s.pending.currentCommand(), frame)
+	if e.Kind != command.Exec {
+		return m.replyReportsReplica(s.pending.CurrentCommand(), frame)
 	}
 	for cmd, result := range s.state.ExecResults(frame) {
 		if m.replyReportsReplica(cmd, result) {
@@ -76,24 +74,24 @@ func (l *loop) retryAfterRoleMismatch(u *upstream) {
 	if s.wait.attempts >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
 		s.ensureState().MarkUnknown()
 	}
-	if !u.roleVerified && s.pending.currentEntry().kind == command.Hello {
-		s.ensureState().Accept(command.Hello, s.pending.currentCommand()) // with these credentials, the next handshake can check the role
+	if !u.roleVerified && s.pending.Current().Kind == command.Hello {
+		s.ensureState().Accept(command.Hello, s.pending.CurrentCommand()) // with these credentials, the next handshake can check the role
 	}
 	u.setState(upstreamDraining)
 	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
 	u.backend.counters.add(statRoleDenied, 1)
 	l.backOff(s)
-	s.pending.markForRetry()
+	s.pending.MarkForRetry()
 }
 
 // inspectLargeReply inspects the start of a reply that is about to be streamed, and reports whether
 // it may be delivered. If not, an INFO is resent, and an EXEC gets an error or closes its client.
 func (u *upstream) inspectLargeReply(part []byte) bool {
 	s, m := u.session, u.backend.master
-	if e := s.pending.currentEntry(); !s.needsInspection(e) {
+	if e := s.pending.Current(); !s.needsInspection(e) {
 		return true
-	} else if e.kind != command.Exec {
-		return !m.replyReportsReplica(s.pending.currentCommand(), part)
+	} else if e.Kind != command.Exec {
+		return !m.replyReportsReplica(s.pending.CurrentCommand(), part)
 	}
 	if u.staleMaster && !s.state.AllQueued(func(cmd []byte) bool { return !m.route(cmd).ReportsRole }) {
 		return false // the node may have been demoted, and its role may come later in the reply
@@ -113,8 +111,8 @@ func (u *upstream) inspectLargeReply(part []byte) bool {
 // rewriteLargeReplyHead calls rewriteCursor on the start of a streamed reply if the current command
 // returns a cursor.
 func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
-	if p := u.session.pending; p.currentEntry().inspect && u.backend.master.route(p.currentCommand()).UsesCursor {
-		return u.rewriteCursor(p.currentCommand(), part)
+	if p := u.session.pending; p.Current().Inspect && u.backend.master.route(p.CurrentCommand()).UsesCursor {
+		return u.rewriteCursor(p.CurrentCommand(), part)
 	}
 	return nil, 0
 }

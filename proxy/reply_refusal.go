@@ -2,11 +2,10 @@ package proxy
 
 import (
 	"bytes"
-	"slices"
 	"time"
 
 	"holdfast/config"
-	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
 // A command is resent if the node refused it without executing any part of it. The error text is
@@ -58,15 +57,6 @@ func classifyRefusal(frame []byte) nodeRefusal {
 	return refusalNone
 }
 
-// allowsCustomErrors reports whether a command can choose the text of its error reply. A command
-// whose bytes were dropped could be any command.
-func (m *master) allowsCustomErrors(e *pendingEntry, cmd []byte) bool {
-	if e.flags&flagLarge != 0 {
-		return e.flags&flagCustomErrors != 0
-	}
-	return m.route(cmd).Worded
-}
-
 // maxRefusals is how many times in a row a command is resent after the node says that it is not a
 // master, before the client gets that error. This takes about two seconds; a real demotion reaches
 // the View much sooner.
@@ -75,7 +65,7 @@ const maxRefusals = 10
 // handleRefusal marks the current command for retry if the node has refused it. It returns false if
 // frame is not a refusal or must be delivered to the client.
 func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
-	s, backend, e := u.session, u.backend, u.session.pending.currentEntry()
+	s, backend, e := u.session, u.backend, u.session.pending.Current()
 	switch {
 	case string(frame) != textUnblocked:
 	case l.shouldCloseWhenIdle(s):
@@ -83,17 +73,17 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		return true
 	case u.unblock == unblockRequested:
 		u.setState(upstreamDraining)
-		s.pending.markForRetry()
+		s.pending.MarkForRetry()
 		return true
 	}
 	refusal := classifyRefusal(frame)
-	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.RoleReplica || backend.master.allowsCustomErrors(e, s.pending.currentCommand()) {
+	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.commandTable.Load()) {
 		return false
 	}
 	if refusal == refusalNoReplicas && backend.master.tracker.View().Serving() {
 		// From an established master this is an ordinary error. A new master may still be waiting
 		// for its replicas.
-		if !backend.masterChangedWithin(s.listener.maxWait(), l.now) || e.flags&flagLarge != 0 {
+		if !backend.masterChangedWithin(s.listener.maxWait(), l.now) || e.Has(inflight.Large) {
 			return false
 		}
 		if s.state.InMulti() {
@@ -102,7 +92,7 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		} else {
 			s.wait.notBefore = l.now.Add(noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
 		}
-		s.pending.markForRetry()
+		s.pending.MarkForRetry()
 		return true
 	}
 	if s.wait.attempts >= maxRefusals {
@@ -112,31 +102,10 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 	backend.master.tracker.Doubt(u.view, "replied "+firstLine(frame))
 	l.backOff(s)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
-		s.pending.markUnsent(s.pending.bytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
+		s.pending.MarkUnsent(s.pending.BytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
 	}
-	s.pending.markForRetry()
+	s.pending.MarkForRetry()
 	return true
-}
-
-// processReplyAfterRefusal handles the reply to a command that follows a refused one. The reply
-// cannot be delivered ahead of the refused command's, so it only determines whether its own command
-// is resent or fails.
-func (u *upstream) processReplyAfterRefusal(frame []byte) {
-	p, m := u.session.pending, u.backend.master
-	e, cmd := p.currentEntry(), p.currentCommand()
-	failed := len(frame) > 0 && frame[0] == '-'
-	retry := e.kind == command.Internal || e.kind == command.VerifyRole || e.kind == command.Multi || e.kind == command.Wait || e.kind.Resendable(cmd) || m.isRepeatable(cmd) ||
-		failed && (!m.allowsCustomErrors(e, cmd) || p.inTransaction(u.session.state.InMulti())) ||
-		bytes.HasPrefix(frame, []byte("+QUEUED"))
-	retry = retry && (len(cmd) > 0 || e.flags&flagLarge != 0) // otherwise its bytes were dropped and cannot be resent
-	p.markForRetry()
-	switch {
-	case retry:
-	case e.kind == command.Exec:
-		e.flags &^= flagRetry // the transaction ran; rebuildPending handles it as a whole
-	default:
-		e.kind, e.arg = command.LocalReply, uint16(replyUncertain)
-	}
 }
 
 // noReplicasRetryDelay is how long to wait before resending a command that the master refused with
@@ -146,11 +115,7 @@ const noReplicasRetryDelay = 50 * time.Millisecond
 // delayRetry schedules the refused commands to be resent to the same master after a delay. The node
 // has replied to every complete command that the session sent.
 func (l *loop) delayRetry(s *session) {
-	p := s.pending
-	stateful := slices.ContainsFunc(p.entries[p.head:p.current], func(e pendingEntry) bool { return e.kind.Stateful() })
-	if stateful || p.currentStarted() {
-		// The connection state may have changed in unknown ways, or the node would take the resent
-		// commands for the rest of an incomplete one.
+	if !s.pending.CanRetryInPlace() {
 		s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
 		l.leaveUpstream(s)
 		return

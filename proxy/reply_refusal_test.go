@@ -392,7 +392,14 @@ func TestNoReplicasRetryAfterAbortedFailover(t *testing.T) {
 		t.Helper()
 		eventually(t, "the node's replies", func() (arrived bool) {
 			env.runOnExclusiveUpstream(func(u *upstream, s *session) {
-				arrived = u.state == state && s.pending.hasRetries() && s.pending.current-s.pending.head == n
+				refused := 0
+				for e := range s.pending.All() {
+					if e == s.pending.Current() {
+						break
+					}
+					refused++
+				}
+				arrived = u.state == state && s.pending.HasRetries() && refused == n
 			})
 			return arrived
 		})

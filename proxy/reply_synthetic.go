@@ -7,72 +7,49 @@ import (
 
 	"holdfast/legible"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
-// syntheticReply is a reply that holdfast generates itself. Errors start with prefixes that client
-// libraries recognise.
-type syntheticReply uint16
-
-// The numbers are part of the handover format.
-const (
-	replyNone               syntheticReply = 0
-	replyUncertain          syntheticReply = 1  // sent, but never answered
-	replyStaleMaster        syntheticReply = 2  // answered by a master when another node may already have been promoted
-	replyHoldExpired        syntheticReply = 3  // waited longer than hold.max_wait
-	replyBusy               syntheticReply = 4  // the node is running a script; repeats the node's BUSY error
-	replyHoldFull           syntheticReply = 5  // hold.max_bytes is exceeded, and this client had the most held bytes
-	replyTooLarge           syntheticReply = 6  // interrupted while being sent, and too large to be retained
-	replyReplicationDenied  syntheticReply = 7  // replication commands are refused
-	replyNullExec           syntheticReply = 8  // EXEC after a WATCH was lost
-	replyExecAbort          syntheticReply = 9  // EXEC after a WATCH was lost and a queued command was refused
-	replyExecWithoutMulti   syntheticReply = 10 // EXEC after a WATCH was lost, without a MULTI
-	replyWaitZero           syntheticReply = 11 // WAIT for writes that cannot be confirmed on the current connection
-	replyWaitAOFZero        syntheticReply = 12 // the same for WAITAOF
-	replyWrongPass          syntheticReply = 13 // a login that the node refused without replying
-	replyClientReplyInMulti syntheticReply = 14 // CLIENT REPLY in a transaction
-	replyUnreplicated       syntheticReply = 15 // a write while the master has too few replicas
-	replyStateTooLarge      syntheticReply = 16 // a command that would have to be replayed, but exceeds limits.replay_bytes
-	replyPipelineAborted    syntheticReply = 17 // the rest of a pipeline or transaction whose start exceeded hold.max_wait
-)
-
-func (r syntheticReply) encode(s *session, now time.Time) []byte {
+// encodeReply returns the text of a synthetic reply. Errors start with prefixes that client libraries
+// recognise.
+func (s *session) encodeReply(r inflight.Reply, now time.Time) []byte {
 	switch r {
-	case replyUncertain:
+	case inflight.ReplyUncertain:
 		return fmt.Appendf(nil, "-UNCERTAIN the connection to the %s was lost after this command was sent; it may or may not have been applied\r\n", s.backend.master.role)
-	case replyStaleMaster:
+	case inflight.ReplyStaleMaster:
 		return []byte("-UNCERTAIN the master answered this command when a new master may already have been promoted; its effects may be lost\r\n")
-	case replyHoldExpired:
+	case inflight.ReplyHoldExpired:
 		return holdExpiredError(s, now)
-	case replyPipelineAborted:
+	case inflight.ReplyPipelineAborted:
 		return []byte("-MASTERDOWN an earlier command of this pipeline or transaction waited longer than hold.max_wait; the command was not executed\r\n")
-	case replyHoldFull:
+	case inflight.ReplyHoldFull:
 		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q, and the waiting commands exceed hold.max_bytes; this client had the most data waiting; the command was not executed\r\n", s.backend.master.role, s.backend.master.name)
-	case replyBusy:
+	case inflight.ReplyBusy:
 		return []byte(s.backend.busyReply + "\r\n")
-	case replyTooLarge:
+	case inflight.ReplyTooLarge:
 		return fmt.Appendf(nil, "-MASTERDOWN the %s was lost while this command was being sent; it was not executed and is too large to be resent\r\n", s.backend.master.role)
-	case replyReplicationDenied:
+	case inflight.ReplyReplicationDenied:
 		return []byte("-ERR replication commands are not forwarded by holdfast; connect to the master directly\r\n")
-	case replyNullExec:
+	case inflight.ReplyNullExec:
 		if s.state.RESP3() {
 			return []byte("_\r\n")
 		}
 		return []byte("*-1\r\n")
-	case replyWrongPass:
+	case inflight.ReplyWrongPass:
 		return []byte(textWrongPass)
-	case replyClientReplyInMulti:
+	case inflight.ReplyClientReplyInMulti:
 		return []byte("-ERR Command 'client|reply' not allowed inside a transaction\r\n")
-	case replyStateTooLarge:
+	case inflight.ReplyStateTooLarge:
 		return []byte("-ERR this command changes the connection state and is too large to be replayed after a failover (limits.replay_bytes)\r\n")
-	case replyUnreplicated:
+	case inflight.ReplyUnreplicated:
 		return s.listener.noReplicasError(&s.ackTracker().replicationState, s.backend.view, now)
-	case replyExecAbort:
+	case inflight.ReplyExecAbort:
 		return []byte("-EXECABORT Transaction discarded because of previous errors.\r\n")
-	case replyExecWithoutMulti:
+	case inflight.ReplyExecWithoutMulti:
 		return []byte("-ERR EXEC without MULTI\r\n")
-	case replyWaitZero:
+	case inflight.ReplyWaitZero:
 		return []byte(":0\r\n")
-	case replyWaitAOFZero:
+	case inflight.ReplyWaitAOFZero:
 		return []byte("*2\r\n:0\r\n:0\r\n")
 	}
 	panic(fmt.Sprintf("proxy: no text for synthetic reply %d", r))
@@ -90,31 +67,31 @@ func holdExpiredError(s *session, now time.Time) []byte {
 		missing, s.backend.master.name, waited, legible.Line(reason))
 }
 
-// refuseReason returns the reason under which the reply is counted.
-func (r syntheticReply) refuseReason() refuseReason {
+// refuseReasonOf returns the reason under which a reply is counted.
+func refuseReasonOf(r inflight.Reply) refuseReason {
 	switch r {
-	case replyUncertain, replyStaleMaster:
+	case inflight.ReplyUncertain, inflight.ReplyStaleMaster:
 		return refusedUncertain
-	case replyHoldExpired, replyPipelineAborted:
+	case inflight.ReplyHoldExpired, inflight.ReplyPipelineAborted:
 		return refusedExpired
-	case replyHoldFull:
+	case inflight.ReplyHoldFull:
 		return refusedHoldBytes
-	case replyBusy:
+	case inflight.ReplyBusy:
 		return refusedBusy
-	case replyTooLarge:
+	case inflight.ReplyTooLarge:
 		return refusedTooLarge
-	case replyUnreplicated:
+	case inflight.ReplyUnreplicated:
 		return refusedUnreplicated
-	case replyWrongPass:
+	case inflight.ReplyWrongPass:
 		return refusedAuth
-	case replyNullExec, replyExecAbort, replyWaitZero, replyWaitAOFZero:
+	case inflight.ReplyNullExec, inflight.ReplyExecAbort, inflight.ReplyWaitZero, inflight.ReplyWaitAOFZero:
 		return refusedMoved
 	}
 	return refusedPolicy
 }
 
 // replySynthetic sends a synthetic reply, or queues it behind the session's pending commands.
-func (l *loop) replySynthetic(s *session, r syntheticReply) {
+func (l *loop) replySynthetic(s *session, r inflight.Reply) {
 	if s.state.InMulti() {
 		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
 		// refused command, so the transaction is replayed, with the refusal, on a new connection.
@@ -124,9 +101,9 @@ func (l *loop) replySynthetic(s *session, r syntheticReply) {
 		}
 	}
 	if s.pending == nil {
-		s.backend.countRefused(s, r.refuseReason())
-		l.sendLocalReply(s, string(r.encode(s, l.now)))
+		s.backend.countRefused(s, refuseReasonOf(r))
+		l.sendLocalReply(s, string(s.encodeReply(r, l.now)))
 		return
 	}
-	s.pending.push(pendingEntry{kind: command.LocalReply, arg: uint16(r)}, nil)
+	s.pending.PushReply(r)
 }

@@ -5,6 +5,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -16,10 +17,10 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 		return
 	}
 	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
-	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in pendingQueue.log yet
+	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in inflight.Queue.log yet
 	table := l.fastPathTable(s)
 	for at < len(buf) {
-		if at == pos && table != nil && s.pending != nil && s.pending.len() >= maxSharedInFlight {
+		if at == pos && table != nil && s.pending != nil && s.pending.Len() >= maxSharedInFlight {
 			l.commitFastPath(s, buf[runStart:pos])
 			s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
 			l.forward(s)
@@ -46,7 +47,7 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 			}
 			return
 		}
-		if pos = at; s.pending.blocksPipeline() {
+		if pos = at; s.pending.BlocksPipeline() {
 			s.in.stall()
 			if pos < len(buf) {
 				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
@@ -87,7 +88,7 @@ func (l *loop) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
 		s.pending = l.buffers.getPending()
 	}
 	s.recordRouted(r)
-	s.pending.appendEntry(pendingEntry{size: uint32(len(frame))})
+	s.pending.PushPlain(len(frame))
 	l.fastAccepted++
 	return true
 }
@@ -104,7 +105,7 @@ func (s *session) recordRouted(r *command.Route) {
 // pending queue.
 func (l *loop) commitFastPath(s *session, cmds []byte) {
 	if l.fastAccepted > 0 {
-		s.pending.appendBytes(cmds)
+		s.pending.AppendBytes(cmds)
 		s.countAccepted(l.fastAccepted)
 		l.fastAccepted = 0
 	}
@@ -135,7 +136,7 @@ func (l *loop) handleRequest(s *session, frame []byte) bool {
 	s.in.partial = partialBuffered
 	switch {
 	case mode == partialStreamed:
-		s.pending.extendLast(frame, true)
+		s.pending.ExtendLast(frame, true)
 		return true
 	case mode == partialDiscarded:
 		return true
@@ -150,7 +151,7 @@ func (l *loop) handlePartial(s *session, partial []byte) {
 	switch {
 	case len(partial) == 0 || s.in.partial == partialDiscarded:
 	case s.in.partial == partialStreamed:
-		s.pending.extendLast(partial, false)
+		s.pending.ExtendLast(partial, false)
 	case len(partial) <= maxBufferedCommand:
 		l.bufferPartial(s, partial)
 	case !s.auth.authenticated:
@@ -193,11 +194,11 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
 		s.in.partial = partialDiscarded
 		s.countAccepted(1)
-		l.replySynthetic(s, replyStateTooLarge)
+		l.replySynthetic(s, inflight.ReplyStateTooLarge)
 	case unreplicated:
 		s.in.partial = partialDiscarded
 		s.countAccepted(1)
-		l.replySynthetic(s, replyUnreplicated)
+		l.replySynthetic(s, inflight.ReplyUnreplicated)
 	default:
 		s.in.partial = partialStreamed
 		k := command.Plain
@@ -205,12 +206,12 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 			k = r.Kind
 		}
 		l.enqueue(s, k, partial)
-		s.pending.markStreamed(r.Worded)
-		s.pending.last().writeClass = s.backend.master.commandTable.Load().ClassifyWrite(partial)
+		s.pending.MarkStreamed(r.Worded)
+		s.pending.Last().WriteClass = s.backend.master.commandTable.Load().ClassifyWrite(partial)
 		s.in.recordIfBlocking(&r, s.stats.commands)
 		s.recordRouted(&r)
 		if r.Lasts {
-			s.pending.pinOnSuccess(r.Pin)
+			s.pending.Last().SetPin(r.Pin)
 		}
 	}
 }
@@ -246,7 +247,7 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 			return false
 		}
 		s.countAccepted(1)
-		l.replySynthetic(s, replyUnreplicated)
+		l.replySynthetic(s, inflight.ReplyUnreplicated)
 		return s.phase != phaseClosed
 	}
 	if handled, ok := l.tryHandle(s, k, frame); handled {
@@ -257,17 +258,17 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return l.handleScriptKill(s, frame)
 	case !l.ensureUpstream(s, r, frame):
 		return false
-	case r.Lasts && s.pending.hasOnlyInternal() && s.stallIfPending():
+	case r.Lasts && s.pending.HasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too
 	case k == command.Plain:
 		l.enqueue(s, k, frame)
-		s.pending.last().inspect = r.UsesCursor || r.ReportsRole
+		s.pending.Last().Inspect = r.UsesCursor || r.ReportsRole
 	case !l.handleSpecial(s, k, frame):
 		return false
 	}
 	s.recordRouted(&r)
 	if r.Lasts {
-		s.pending.pinOnSuccess(r.Pin)
+		s.pending.Last().SetPin(r.Pin)
 	}
 	if s.in.recordIfBlocking(&r, s.stats.commands); r.Pin == command.PinBlocking {
 		s.stopwatch.skipBlocking(s.stats.commands)
@@ -284,7 +285,7 @@ func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 			return false
 		}
 		s.countAccepted(1)
-		l.replySynthetic(s, replyReplicationDenied)
+		l.replySynthetic(s, inflight.ReplyReplicationDenied)
 		return true
 	case command.Auth, command.Hello, command.Reset:
 		// Since 7.2, Redis does not reply to a failed AUTH while other replies are pending, so
@@ -307,7 +308,7 @@ func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 	case command.Subscribe, command.Unsubscribe:
 		// A subscription that follows a refused command is not recorded, so its messages would be
 		// mistaken for replies.
-		if p := s.pending; p != nil && !p.empty() && !p.last().kind.Subscription() && s.stallIfPending() {
+		if p := s.pending; p != nil && !p.Empty() && !p.Last().Kind.Subscription() && s.stallIfPending() {
 			return false
 		}
 	case command.Exec:
@@ -352,7 +353,7 @@ func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 // answered.
 func (l *loop) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPipeline bool) {
 	if l.enqueue(s, k, frame); blocksPipeline {
-		s.pending.last().flags |= flagBlocksPipeline
+		s.pending.Last().Flags |= inflight.BlocksPipeline
 	}
 	if s.state.ReceivesPushes() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
 		l.enqueueInternal(s, cmdPing) // see handleMissingReply
@@ -403,7 +404,7 @@ func (l *loop) enqueue(s *session, k command.Kind, cmd []byte) {
 		s.pending = l.buffers.getPending()
 	}
 	s.countAccepted(1)
-	s.pending.push(pendingEntry{kind: k}, cmd)
+	s.pending.Push(inflight.Entry{Kind: k}, cmd)
 }
 
 // ensureState returns the session's connection state, allocating it on first use.
@@ -423,7 +424,7 @@ func (l *loop) onProtocolError(s *session, err error) {
 	if s.in.partial == partialStreamed {
 		// The node has received the start of the command and must not receive the rest.
 		s.in.partial = partialDiscarded
-		s.pending.dropLast()
+		s.pending.DropLast()
 		s.backend.countCut(s, 1)
 		s.upstream.setState(upstreamDraining)
 	} else {
@@ -431,7 +432,7 @@ func (l *loop) onProtocolError(s *session, err error) {
 	}
 	switch {
 	case s.phase == phaseClosed:
-	case s.pending == nil || s.pending.empty():
+	case s.pending == nil || s.pending.Empty():
 		l.sendSyntheticReplies(s)
 	default:
 		l.scheduleRead(s) // see discardInput

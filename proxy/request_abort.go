@@ -1,6 +1,9 @@
 package proxy
 
-import "holdfast/proxy/command"
+import (
+	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
+)
 
 // When a client's held commands are refused (see rejectWaiting), part of its pipeline may still be
 // unread. That part must not run without the commands before it, because it could run outside its
@@ -11,7 +14,7 @@ import "holdfast/proxy/command"
 
 // pipelineAbort is the state of a client whose pipeline is being refused.
 type pipelineAbort struct {
-	reply     syntheticReply // the error for each command; replyNone if no abort is active
+	reply     inflight.Reply // the error for each command; inflight.ReplyNone if no abort is active
 	stateLost bool           // a refused command would have changed the connection state
 	silent    bool           // the client cannot notice such a refusal, because it has turned replies off
 	multi     abortedMulti
@@ -26,7 +29,7 @@ const (
 	multiWithCommands              // MULTI and later commands; EXEC or DISCARD will follow
 )
 
-func (abort *pipelineAbort) active() bool { return abort.reply != replyNone }
+func (abort *pipelineAbort) active() bool { return abort.reply != inflight.ReplyNone }
 
 // record updates the abort for a refused command.
 func (abort *pipelineAbort) record(k command.Kind, stateful, repliesEnabled bool) {
@@ -59,7 +62,7 @@ func (in *clientInput) abortContinues(serving bool) bool {
 func (s *session) recordAborted(k command.Kind, mayChangeState bool) {
 	_, txStateful := s.state.Queued()
 	stateful := mayChangeState || k.AffectsLaterCommands() || k == command.Exec && txStateful
-	if k == command.Select && s.in.abort.reply == replyBusy {
+	if k == command.Select && s.in.abort.reply == inflight.ReplyBusy {
 		stateful = false // Redis itself refused it, and SCRIPT KILL may follow
 	}
 	if s.state.InMulti() && s.upstream != nil {
@@ -74,7 +77,7 @@ func (l *loop) abortCommand(s *session, r command.Route) {
 	s.countAccepted(1)
 	s.recordAborted(r.Kind, r.Lasts)
 	l.replySynthetic(s, s.in.abort.reply)
-	if s.in.abort == (pipelineAbort{reply: replyPipelineAborted}) && s.in.backlog.size == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
+	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.size == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
 		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
 }
@@ -88,8 +91,8 @@ func (l *loop) updatePipelineAbort(s *session) {
 	case abort.silent:
 		l.closeSession(s, closeStateLost)
 	case s.in.abortContinues(s.backend.view.Serving()):
-		if abort.reply == replyHoldExpired {
-			abort.reply = replyPipelineAborted
+		if abort.reply == inflight.ReplyHoldExpired {
+			abort.reply = inflight.ReplyPipelineAborted
 		}
 	case abort.stateLost || abort.multi == multiOnly:
 		if l.finishWaiting(s); !s.stallIfPending() { // otherwise close after the pending errors are sent

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/proxy/internal/inflight"
 )
 
 // newFencedClient returns a client of a fenced master. Its commands expire quickly until the test
@@ -105,7 +106,7 @@ func TestRefusedExecDiscardsReplayedTransaction(t *testing.T) {
 	env.switchMaster(b.Addr())
 	c.sendCommand("EXEC")
 	env.awaitCommand(b, "MULTI")
-	env.proxy.forEachSession(func(l *loop, s *session) { l.rejectWaiting(s, replyHoldFull) })
+	env.proxy.forEachSession(func(l *loop, s *session) { l.rejectWaiting(s, inflight.ReplyHoldFull) })
 	c.expectPrefix("-MASTERDOWN ")
 	c.sendCommand("INCR", "n")
 	gate.open()

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
@@ -20,8 +21,8 @@ type session struct {
 	proxiedPeer *netip.AddrPort // the client's address from a PROXY header; nil without one
 
 	phase    phase
-	state    *command.State // connection state set by commands; nil if there is none yet
-	pending  *pendingQueue  // accepted, unanswered commands; nil if there are none
+	state    *command.State  // connection state set by commands; nil if there is none yet
+	pending  *inflight.Queue // accepted, unanswered commands; nil if there are none
 	upstream *upstream
 
 	in         clientInput  // input that is not accepted yet

@@ -83,14 +83,14 @@ func (l *loop) canRead(s *session) bool {
 		switch {
 		case !s.upstream.usable():
 			return l.canServeWithoutMaster(s)
-		case s.upstream.writeBlocked || s.pending.hasRetries():
+		case s.upstream.writeBlocked || s.pending.HasRetries():
 			return false
 		case s.pending == nil:
 			return true
 		case s.sharedState() != nil:
-			return s.pending.len() < maxSharedInFlight && !l.isSlowClient(s) && !s.upstream.shared.hasWaiter()
+			return s.pending.Len() < maxSharedInFlight && !l.isSlowClient(s) && !s.upstream.shared.hasWaiter()
 		}
-		return s.pending.len() < maxInFlight
+		return s.pending.Len() < maxInFlight
 	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.auth.authenticated:
 		return s.backend.view.Serving() && !s.needsAuthProbe() || l.canServeWithoutMaster(s)
 	default:
@@ -101,7 +101,7 @@ func (l *loop) canRead(s *session) bool {
 // isHeld reports whether the session is waiting for a master that accepts its commands, not merely
 // for a connection to it.
 func (s *session) isHeld() bool {
-	awaitsResume := s.phase == phaseAttached && s.upstream.shared == nil && s.isWaiting() && !s.pending.currentFullySent()
+	awaitsResume := s.phase == phaseAttached && s.upstream.shared == nil && s.isWaiting() && !s.pending.CurrentFullySent()
 	return s.phase == phaseRetryWait || (s.phase == phaseWaiting || s.phase == phaseDialing || awaitsResume) && !s.backend.master.tracker.View().Serving()
 }
 
@@ -329,7 +329,7 @@ func (s *session) halfClosed() bool { return s.in.eof && s.closure.protocolErr =
 func (s *session) propagateEOF() {
 	u, p := s.upstream, s.pending
 	switch {
-	case !s.in.peerClosed && !s.in.eof || u == nil || u.shared != nil || u.writeBlocked || u.writeShutdown || p != nil && len(p.unsent()) > 0:
+	case !s.in.peerClosed && !s.in.eof || u == nil || u.shared != nil || u.writeBlocked || u.writeShutdown || p != nil && len(p.Unsent()) > 0:
 	case s.halfClosed():
 		u.closeWrite()
 	case (s.in.stalled || s.closure.protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():

@@ -88,7 +88,7 @@ func (s *session) pinPermanently(reason command.Pin) {
 // holdfast does not know the connection state. For example, the Lua debugger ends with two replies.
 func (u *upstream) hasUnknownState() bool {
 	s := u.session
-	return (s.pending == nil || s.pending.empty()) && (s.pin.permanent || !s.state.Known())
+	return (s.pending == nil || s.pending.Empty()) && (s.pin.permanent || !s.state.Known())
 }
 
 // pinForClientCommand pins a session permanently, with the reason command.PinClient. The session
@@ -118,9 +118,6 @@ func (s *session) setPin(reason command.Pin) {
 	}
 	s.pin.reason = reason
 }
-
-// pinOnSuccess makes the session's pin permanent if the last queued command succeeds.
-func (p *pendingQueue) pinOnSuccess(reason command.Pin) { p.last().arg = uint16(reason) }
 
 // pin moves a session without pending commands to an exclusive upstream. It returns false if the
 // session must wait for its replies or for the upstream. A spare that already has target, the key
@@ -179,7 +176,7 @@ func (s *session) tryUnpin() {
 // hasPlainState reports whether the connection state is only a user, a database, a protocol and a
 // label.
 func (s *session) hasPlainState() bool {
-	return !s.auth.needsRoleCheck && !s.pending.blocksPipeline() && s.state.Plain()
+	return !s.auth.needsRoleCheck && !s.pending.BlocksPipeline() && s.state.Plain()
 }
 
 // recordIfBlocking records seq, the number of the command just accepted, if that command may block,

@@ -167,7 +167,7 @@ func (env *testEnv) numPartlySent() (n int) {
 	env.t.Helper()
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, slot := range l.slots {
-			if s := slot.session; s != nil && s.pending != nil && len(s.pending.partialRemainder()) > 0 {
+			if s := slot.session; s != nil && s.pending != nil && len(s.pending.PartialRemainder()) > 0 {
 				n++
 			}
 		}

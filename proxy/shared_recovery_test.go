@@ -96,7 +96,7 @@ func (env *testEnv) hasUnsentCommands() (found bool) {
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
 			for _, slot := range l.slots {
-				found = found || slot.session != nil && slot.session.pending != nil && len(slot.session.pending.unsent()) > 0
+				found = found || slot.session != nil && slot.session.pending != nil && len(slot.session.pending.Unsent()) > 0
 			}
 		})
 	}

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 )
 
@@ -94,25 +95,25 @@ var cmdOrderCheck = command.Encode("HELLO")
 // command.
 func (l *loop) sendOrderCheck(u *upstream) {
 	sh, s := u.shared, u.shared.replyOrder.next()
-	if s == nil || !sh.repliedSinceCheck || sh.orderCheckOwner != nil || u.id == 0 || s.upstream != u || !u.usable() || s.pending.hasRetries() {
+	if s == nil || !sh.repliedSinceCheck || sh.orderCheckOwner != nil || u.id == 0 || s.upstream != u || !u.usable() || s.pending.HasRetries() {
 		return
 	}
 	sh.repliedSinceCheck, sh.orderCheckOwner = false, s
 	l.enqueueInternal(s, cmdOrderCheck)
-	s.pending.last().flags |= flagOrderCheck
+	s.pending.Last().Flags |= inflight.OrderCheck
 	l.flush(s)
 }
 
 // isExpectedReply reports whether a reply, or its start, can be the one that s is waiting for.
 func (u *upstream) isExpectedReply(s *session, frame []byte) bool {
-	if !s.pending.currentFullySent() {
+	if !s.pending.CurrentFullySent() {
 		return false
 	}
-	e := s.pending.currentEntry()
-	if u.shared.orderCheckOwner == nil || e.kind == command.Hello {
+	e := s.pending.Current()
+	if u.shared.orderCheckOwner == nil || e.Kind == command.Hello {
 		return true
 	}
-	isOrderCheck := e.flags&flagOrderCheck != 0
+	isOrderCheck := e.Has(inflight.OrderCheck)
 	return isOrderCheck == (parseHelloID(frame) == u.id) || isOrderCheck && frame[0] == '-'
 }
 

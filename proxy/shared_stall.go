@@ -2,10 +2,8 @@ package proxy
 
 import (
 	"fmt"
-	"slices"
 	"time"
 
-	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -177,7 +175,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 	sh := u.shared
 	first := sh.replyOrder.next()
 	onlyThisConn := u.backend.lastReplyAt.Sub(sh.lastProgressAt) > stallThreshold
-	if onlyThisConn && first.upstream == u && sh.pool.key.lane != laneScripts && u.backend.master.route(first.pending.currentCommand()).Pauses {
+	if onlyThisConn && first.upstream == u && sh.pool.key.lane != laneScripts && u.backend.master.route(first.pending.CurrentCommand()).Pauses {
 		u.backend.writesPaused = true
 	}
 	if sh.reroutedAllAt.Equal(sh.lastProgressAt) || !onlyThisConn && sh.reroutedOneAt.Equal(sh.lastProgressAt) {
@@ -187,7 +185,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 		sh.reroutedAllAt = sh.lastProgressAt // no session joins a stalled upstream
 	}
 	for _, s := range sh.activeSessions(u) {
-		if s.upstream != u || s == first || !s.pending.canResendAll(s.backend.master) {
+		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.commandTable.Load()) {
 			continue
 		}
 		l.recoverAndDetach(s)
@@ -211,22 +209,4 @@ func (sh *sharedState) activeSessions(u *upstream) (sessions []*session) {
 		}
 	}
 	return sessions
-}
-
-// canResendAll reports whether all of a session's pending commands are safe to resend.
-func (p *pendingQueue) canResendAll(m *master) bool {
-	if p == nil || len(p.partialRemainder()) > 0 {
-		return false
-	}
-	at := p.headOff
-	return !slices.ContainsFunc(p.entries[p.head:p.firstUnsent], func(e pendingEntry) bool {
-		cmd := p.log[at : at+int(e.size)]
-		at += len(cmd)
-		switch {
-		case e.kind == command.LocalReply, e.kind == command.Internal, e.kind.Resendable(cmd):
-			return false
-		}
-		route := m.route(cmd)
-		return e.kind != command.Plain || e.flags != 0 || route.Pauses || route.Kills || !m.isRepeatable(cmd)
-	})
 }

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 )
 
 // sharedState is the additional state of an upstream that many sessions share. Each session keeps
@@ -63,7 +64,7 @@ func (l *loop) scheduleFlush(u *upstream) {
 
 // enqueueWriter records that a session has unsent commands.
 func (l *loop) enqueueWriter(s *session, u *upstream) {
-	if s.membership.queued || s.pending == nil || len(s.pending.unsent()) == 0 {
+	if s.membership.queued || s.pending == nil || len(s.pending.Unsent()) == 0 {
 		return
 	}
 	s.membership.queued = true
@@ -112,7 +113,7 @@ func (l *loop) holdPartialWriter(u *upstream) {
 		return
 	}
 	w := u.shared.writers[0] // only the first can be partially written
-	if w.valid(u) && len(w.session.pending.partialRemainder()) > 0 && !w.session.pending.currentFullySent() {
+	if w.valid(u) && len(w.session.pending.PartialRemainder()) > 0 && !w.session.pending.CurrentFullySent() {
 		l.startWaiting(w.session)
 	}
 }
@@ -169,7 +170,7 @@ func (l *loop) buildWriteBatch(u *upstream) []byte {
 			break
 		}
 		if w.valid(u) {
-			b := w.session.pending.unsent()
+			b := w.session.pending.Unsent()
 			out = append(out, b[:min(len(b), capacity-len(out))]...)
 		}
 	}
@@ -189,14 +190,12 @@ func (l *loop) accountWritten(u *upstream, n int) {
 	numDone := 0
 	for _, w := range sh.writers {
 		if s := w.session; w.valid(u) {
-			written := min(n, len(s.pending.unsent()))
-			sh.replyOrder.add(s, s.pending.markSentShared(written))
+			written := min(n, len(s.pending.Unsent()))
+			sh.replyOrder.add(s, s.pending.MarkSentShared(written))
 			n -= written
 			l.markSent(s)
-			if s.pending.logSize() > l.proxy.replayBytes {
-				s.dropSentBytes()
-			}
-			if len(s.pending.unsent()) > 0 {
+			l.limitLog(s)
+			if len(s.pending.Unsent()) > 0 {
 				break
 			}
 			s.membership.queued = false
@@ -217,7 +216,7 @@ func (l *loop) detachShared(s *session, u *upstream) {
 	s.membership.queued, s.membership.parked = false, false // invalidates its entries in writers and parked
 	u.shared.finishOrderCheck(s)
 	if s.pending != nil {
-		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.partialRemainder()...)
+		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.PartialRemainder()...)
 		if !u.usable() && len(u.shared.orphanedBytes) > 0 {
 			u.setState(upstreamDraining)
 		}
@@ -301,12 +300,12 @@ func (l *loop) handleSharedReplies(u *upstream, buf []byte, at int) {
 // reply that takes the slow path can change the result.
 func (u *upstream) canUseFastPath(s *session) bool {
 	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
-		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.hasRetries()
+		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.HasRetries()
 }
 
 // completeFastPath completes a plain command that is not followed by a synthetic reply. It returns
 // false if the reply needs the slow path.
-func (l *loop) completeFastPath(u *upstream, p *pendingQueue) bool {
+func (l *loop) completeFastPath(u *upstream, p *inflight.Queue) bool {
 	switch u.scanner.Type() {
 	case '$', '+', ':':
 	case '-':
@@ -316,13 +315,9 @@ func (l *loop) completeFastPath(u *upstream, p *pendingQueue) bool {
 			return false
 		}
 	}
-	if p.current >= len(p.entries) {
+	if !p.PopPlain() {
 		return false
 	}
-	if e := &p.entries[p.current]; e.kind != command.Plain || e.inspect || p.headOff+int(e.size) > p.sentOff || p.current+1 < len(p.entries) && p.entries[p.current+1].kind == command.LocalReply {
-		return false
-	}
-	p.pop()
 	l.fastAnswered++
 	return true
 }
@@ -345,10 +340,10 @@ func (l *loop) deliver(u *upstream, s *session, p []byte) {
 	}
 	l.pinIfSlow(u, s)
 	switch {
-	case (!u.usable() || s.pending.hasRetries()) && u.isDrainedFor(s):
+	case (!u.usable() || s.pending.HasRetries()) && u.isDrainedFor(s):
 		l.retryRefused(s)
 	case len(s.in.buf) > s.in.scanned:
-		if s.pending.belowLowWater() {
+		if s.pending == nil || s.pending.Len() <= maxSharedInFlight/2 {
 			l.scheduleRead(s)
 		}
 	case s.in.mayHaveMore:
@@ -398,7 +393,7 @@ func (l *loop) onStrayReply(u *upstream, frame []byte) {
 func (l *loop) onSharedLost(u *upstream, expected bool) {
 	first := u.shared.replyOrder.next()
 	u.forEachMember(func(s *session) {
-		if !expected && s.pending.awaitsSharedReply() {
+		if !expected && s.pending.AwaitsSharedReply() {
 			if l.backOff(s); s == first || s.wait.attempts > 1 {
 				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what broke the connection
 			}

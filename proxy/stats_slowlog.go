@@ -69,10 +69,10 @@ func (l *loop) checkSlowReply(u *upstream) {
 // recordSlowCommand logs the command that is being answered, unless it is a blocking command.
 func (l *loop) recordSlowCommand(u *upstream, s *session, took time.Duration) {
 	p := s.pending
-	if s.upstream != u || p == nil || !p.currentFullySent() || p.hasOnlyInternal() || s.state.ReceivesPushes() {
+	if s.upstream != u || p == nil || !p.CurrentFullySent() || p.HasOnlyInternal() || s.state.ReceivesPushes() {
 		return
 	}
-	cmd := p.firstClientCommand()
+	cmd := p.FirstClientCommand()
 	if s.backend.master.route(cmd).Blocks {
 		return
 	}

@@ -9,7 +9,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
-	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )
 
@@ -395,42 +394,6 @@ func TestSelectInOversizedTransactionIsNotLost(t *testing.T) {
 	c.send(encodeCommand("CLIENT INFO"))
 	if reply, err := c.tryRead(); err == nil && !strings.Contains(reply, " db=3 ") {
 		t.Errorf("CLIENT INFO = %q, want db=3 or a closed connection", reply)
-	}
-}
-
-// TestTransactionStates tests pendingQueue.txStates without a network.
-func TestTransactionStates(t *testing.T) {
-	const o, q, x = txOutside, txQueued, txExecuting
-	for _, tc := range []struct {
-		kinds string // one letter per command; upper case means sent
-		open  bool
-		want  []txStatus
-	}{
-		{"PpM", false, []txStatus{o, o, q}},
-		{"MPp", false, []txStatus{q, q, q}},
-		{"MPE", false, []txStatus{x, x, x}},
-		{"MPe", false, []txStatus{q, q, q}},
-		{"PMPEP", false, []txStatus{o, x, x, x, o}},
-		{"PE", true, []txStatus{x, x}},
-		{"PE", false, []txStatus{o, o}},
-		{"Pe", true, []txStatus{q, q}},
-		{"MPDP", false, []txStatus{q, q, q, o}},
-		{"PDMPEMPe", true, []txStatus{q, q, x, x, x, q, q, q}},
-		{"MMPE", false, []txStatus{x, x, x, x}},
-		{"RP", true, []txStatus{q, o}},
-		{"MPEMPE", false, []txStatus{x, x, x, x, x, x}},
-	} {
-		p := &pendingQueue{}
-		letters := map[rune]command.Kind{'p': command.Plain, 'm': command.Multi, 'e': command.Exec, 'd': command.Discard, 'r': command.Reset}
-		for _, c := range tc.kinds {
-			p.push(pendingEntry{kind: letters[c|0x20]}, []byte("x"))
-			if c < 'a' {
-				p.markSent(1)
-			}
-		}
-		if got := p.txStates(tc.open); !slices.Equal(got, tc.want) {
-			t.Errorf("%s, open %v: txStates = %v, want %v", tc.kinds, tc.open, got, tc.want)
-		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
@@ -145,30 +146,30 @@ func (l *loop) flush(s *session) {
 		return
 	}
 	u, p := s.upstream, s.pending
-	if u == nil || p == nil || !u.usable() || s.phase == phaseRetryWait || p.hasRetries() {
+	if u == nil || p == nil || !u.usable() || s.phase == phaseRetryWait || p.HasRetries() {
 		return
 	}
 	if u.shared != nil {
 		l.enqueueWriter(s, u)
 		return
 	}
-	if u.writeBlocked || len(p.unsent()) == 0 && len(u.unsentRecord) == 0 {
+	if u.writeBlocked || len(p.Unsent()) == 0 && len(u.unsentRecord) == 0 {
 		s.propagateEOF()
 		return
 	}
-	for !u.writeBlocked && (len(p.unsent()) > 0 || len(u.unsentRecord) > 0) {
-		n, ok := l.submit(u, p.unsent())
+	for !u.writeBlocked && (len(p.Unsent()) > 0 || len(u.unsentRecord) > 0) {
+		n, ok := l.submit(u, p.Unsent())
 		if !ok {
 			return
 		}
-		p.markSent(n)
+		p.MarkSent(n)
 		l.markSent(s)
 		l.watchExclusive(u)
 	}
-	if p.last().flags&flagLarge != 0 {
-		p.dropStreamedBytes()
-	} else if p.logSize() > l.proxy.replayBytes {
-		s.dropSentBytes()
+	if p.Last().Has(inflight.Large) {
+		p.DropStreamedBytes()
+	} else {
+		l.limitLog(s)
 	}
 	s.propagateEOF()
 }
@@ -342,7 +343,7 @@ func (l *loop) handleReply(u *upstream, s *session, buf []byte, runStart, pos, a
 		}
 		runStart = at
 	}
-	if u.state != upstreamDead && (s.out.notificationPending || s.pending != nil && s.pending.headIsSynthetic()) {
+	if u.state != upstreamDead && (s.out.notificationPending || s.pending != nil && s.pending.HeadIsSynthetic()) {
 		if !l.send(s, buf[runStart:at]) || !l.sendSyntheticReplies(s) {
 			return at, false
 		}
@@ -381,10 +382,10 @@ func (l *loop) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	switch {
 	case isPush, u.hasUnknownState():
 		return streamPush
-	case !p.hasRetries() && (p == nil || !p.currentFullySent()):
+	case !p.HasRetries() && (p == nil || !p.CurrentFullySent()):
 		l.handleEarlyReply(u, '$', partial) // too long to be an error
 		return streamDiscard
-	case p.hasRetries() || u.isStaleWriteReply(u.session, partial) || !u.inspectLargeReply(partial):
+	case p.HasRetries() || u.isStaleWriteReply(u.session, partial) || !u.inspectLargeReply(partial):
 		return streamDiscard
 	}
 	if u.session.pin.pinTemporarily(command.PinLarge); u.session.out.replyMode != replyModeOn {
@@ -422,22 +423,23 @@ func (l *loop) forwardTunnel(s *session, b []byte) {
 	if s.pending == nil {
 		s.pending = l.buffers.getPending()
 	}
-	s.pending.appendBytes(b)
+	s.pending.AppendBytes(b)
 	l.flushTunnel(s)
 }
 
 // flushTunnel is flush for a tunnel.
 func (l *loop) flushTunnel(s *session) {
 	u, p := s.upstream, s.pending
-	if u == nil || p == nil || !u.usable() || len(p.unsent()) == 0 {
+	if u == nil || p == nil || !u.usable() || len(p.Unsent()) == 0 {
 		return
 	}
-	n, ok := l.submit(u, p.unsent())
+	n, ok := l.submit(u, p.Unsent())
 	if !ok {
 		return
 	}
-	p.markSent(n)
-	if p.headOff = p.sentOff; !u.writeBlocked {
+	p.MarkSent(n)
+	p.ForgetSent()
+	if !u.writeBlocked {
 		l.releasePending(s)
 		s.propagateEOF()
 	}

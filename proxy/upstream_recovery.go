@@ -1,12 +1,11 @@
 package proxy
 
 import (
-	"slices"
 	"syscall"
 	"time"
 
 	"holdfast/config"
-	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
@@ -26,7 +25,7 @@ func (l *loop) onUpstreamLost(u *upstream, reason string) {
 	switch s := u.session; {
 	case s.listener.tunnel && expected:
 		l.closeAfterFlush(s, closeTunnelLost)
-	case s.listener.tunnel, s.halfClosed(), u.writeShutdown && s.pending != nil && s.pending.currentFullySent():
+	case s.listener.tunnel, s.halfClosed(), u.writeShutdown && s.pending != nil && s.pending.CurrentFullySent():
 		l.closeAfterFlush(s, closeNone)
 	default:
 		if !expected {
@@ -39,7 +38,7 @@ func (l *loop) onUpstreamLost(u *upstream, reason string) {
 // leaveUpstream detaches a session from its upstream. recoverSession handles the commands that were
 // sent but not answered; the rest wait for the next upstream.
 func (l *loop) leaveUpstream(s *session) {
-	if s.sharedState() != nil && s.pending.awaitsSharedReply() {
+	if s.sharedState() != nil && s.pending.AwaitsSharedReply() {
 		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a partial command, would have no owner
 	}
 	l.recoverAndDetach(s)
@@ -88,7 +87,7 @@ func (l *loop) detach(s *session) {
 // dropPending drops the unanswered commands of a session without an upstream.
 func (l *loop) dropPending(s *session) {
 	if s.pending != nil {
-		s.backend.countCut(s, s.pending.numClientCommands())
+		s.backend.countCut(s, s.pending.NumClientCommands())
 		l.releasePending(s)
 	}
 }
@@ -96,12 +95,6 @@ func (l *loop) dropPending(s *session) {
 // maxResendAttempts is how many consecutive connections may fail on the same command before it is
 // no longer resent.
 const maxResendAttempts = 3
-
-// resendsExhausted reports whether the session's commands may be what breaks its connections. That
-// is not so if the node has refused one of them.
-func (s *session) resendsExhausted() bool {
-	return s.wait.attempts > maxResendAttempts && !s.pending.hasRetries()
-}
 
 // recoverSession decides the fate of each pending command of a session that is leaving its
 // upstream: it is either resent or answered, in order, with a synthetic error. A result other than
@@ -115,7 +108,7 @@ func (l *loop) recoverSession(s *session) closeReason {
 	}
 	s.state.MarkDisconnected()
 	old := s.pending
-	if old == nil || old.empty() {
+	if old == nil || old.Empty() {
 		l.releasePending(s)
 		return closeNone
 	}
@@ -128,202 +121,29 @@ func (l *loop) recoverSession(s *session) closeReason {
 // rebuildPending replaces the pending queue with one that contains the commands to resend and
 // synthetic replies for the rest.
 func (l *loop) rebuildPending(s *session) {
-	old := s.pending
-	states := old.txStates(s.state.InMulti())
-	if !s.resendsExhausted() {
-		s.markReadOnlyTxRetryable(states)
-	}
-	watchLost := s.state.WatchLost()
-	if slices.Contains(states, txExecuting) {
+	m, rebuilt := s.backend.master, l.buffers.getPending()
+	result := s.pending.Recover(rebuilt, inflight.Loss{
+		Evidence: inflight.Evidence{
+			Table: m.commandTable.Load(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
+			Exhausted: s.wait.attempts > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
+		},
+		State: s.state, Waited: l.now.Sub(s.lastSend.at),
+		NamesClient: func(cmd []byte) bool { return s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0 },
+	})
+	s.backend.counters.add(statResent, result.Resent)
+	if result.GaveUp {
 		s.wait.attempts = 0
-		s.state.Unwatch() // EXEC clears a WATCH, whatever its result
 	}
-	rebuilt := l.buffers.getPending()
-	at := old.headOff
-	hasWrite := false // a write has been queued for the next upstream
-	for i, e := range old.entries[old.head:] {
-		cmd := old.log[at : at+int(e.size)]
-		at += int(e.size)
-		if e.kind == command.Wait && !hasWrite && states[i] == txOutside && isValidWait(cmd) {
-			rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(zeroWaitReply(cmd))}, nil)
-			continue
-		}
-		if e.kind == command.Watch && states[i] == txOutside && endsInUncertainExec(old.entries[old.head+i:], states[i:]) {
-			// That EXEC is not resent, so the keys would stay watched for the next transaction.
-			rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(replyUncertain)}, nil)
-			continue
-		}
-		if watchLost && e.kind == command.Exec && states[i] != txExecuting && len(resp.Args(nil, cmd)) == 1 {
-			e.kind, cmd = command.NullExec, cmdDiscard
-		}
-		watchLost = watchLost && !clearsWatch(e.kind, states[i])
-		l.recoverCommand(s, rebuilt, e, cmd, at <= old.sentOff && e.flags&flagIncomplete == 0, states[i])
-		hasWrite = hasWrite || !rebuilt.empty() && rebuilt.last().kind != command.LocalReply && s.backend.master.route(cmd).Writes
-	}
-	if s.state.InMulti() && states[0] == txExecuting {
-		if _, stateful := s.state.Queued(); stateful {
-			s.state.MarkUnknown() // the client may continue as if, say, its SELECT had been executed
-		}
-		s.state.End()
+	if result.StateLost {
+		s.ensureState().MarkUnknown()
 	}
 	if s.in.partial == partialStreamed {
 		s.in.partial = partialDiscarded
 	}
-	l.buffers.putPending(old)
-	if s.pending = rebuilt; rebuilt.empty() {
+	l.buffers.putPending(s.pending)
+	s.pending = rebuilt
+	if rebuilt.Empty() {
 		l.releasePending(s)
-	}
-}
-
-// txStatus is how a pending command relates to a transaction.
-type txStatus uint8
-
-const (
-	txOutside   txStatus = iota // not part of a transaction
-	txQueued                    // part of a transaction whose EXEC was not sent, so it has not run
-	txExecuting                 // part of a transaction whose EXEC was sent, so it may have run and written
-)
-
-// clearsWatch reports whether a command unwatches all keys.
-func clearsWatch(k command.Kind, tx txStatus) bool {
-	switch k {
-	case command.Exec, command.NullExec, command.Discard, command.Reset:
-		return true
-	}
-	return k == command.Unwatch && tx == txOutside
-}
-
-// endsInUncertainExec reports whether the first of the entries that unwatches all keys is an EXEC
-// that may have run.
-func endsInUncertainExec(entries []pendingEntry, states []txStatus) bool {
-	for i, e := range entries {
-		if clearsWatch(e.kind, states[i]) {
-			return states[i] == txExecuting
-		}
-	}
-	return false
-}
-
-// txStates returns the txStatus of each pending command. inMulti is whether a transaction was open
-// before the first.
-func (p *pendingQueue) txStates(inMulti bool) []txStatus {
-	states := make([]txStatus, p.len())
-	start, end := 0, p.headOff
-	for i, e := range p.entries[p.head:] {
-		end += int(e.size)
-		if e.kind == command.Multi && !inMulti {
-			inMulti, start = true, i
-		}
-		if !inMulti {
-			continue
-		}
-		states[i] = txQueued
-		switch e.kind {
-		case command.Exec:
-			if end <= p.sentOff && e.flags&flagRetry == 0 {
-				for j := start; j <= i; j++ {
-					states[j] = txExecuting
-				}
-			}
-			inMulti = false
-		case command.Discard, command.NullExec, command.Reset:
-			inMulti = false
-		}
-	}
-	return states
-}
-
-// markReadOnlyTxRetryable changes txExecuting to txQueued for transactions that change nothing and
-// are fully retained, because they are safe to run again.
-func (s *session) markReadOnlyTxRetryable(states []txStatus) {
-	start, readOnly := 0, s.state.AllQueued(s.backend.master.isRepeatable)
-	at := s.pending.headOff
-	for i, e := range s.pending.entries[s.pending.head:] {
-		cmd := s.pending.log[at : at+int(e.size)]
-		at += int(e.size)
-		switch {
-		case states[i] == txExecuting && e.kind == command.Multi:
-			continue
-		case states[i] == txExecuting && e.kind != command.Exec:
-			readOnly = readOnly && e.size > 0 && e.flags&flagLarge == 0 && s.backend.master.isRepeatable(cmd)
-			continue
-		case states[i] == txExecuting && readOnly:
-			for j := start; j <= i; j++ {
-				states[j] = txQueued
-			}
-		}
-		start, readOnly = i+1, true
-	}
-}
-
-// recoverCommand appends a command to be resent, or a synthetic reply for it, to rebuilt. sent is
-// whether the command was written completely.
-func (l *loop) recoverCommand(s *session, rebuilt *pendingQueue, e pendingEntry, cmd []byte, sent bool, tx txStatus) {
-	arg, refused := e.arg, e.flags&flagRetry != 0
-	if e.flags&flagLarge != 0 {
-		cmd = nil // the log contains only its end
-	}
-	e.flags &^= flagRetry
-	replyWith := func(reply syntheticReply) {
-		if tx == txQueued {
-			// Redis aborts a transaction if it refuses one of its commands, so the next node must
-			// be made to abort this one. The synthetic reply replaces that node's error.
-			rebuilt.push(pendingEntry{kind: command.AbortMarker, arg: uint16(reply)}, command.Abort)
-			return
-		}
-		rebuilt.push(pendingEntry{kind: command.LocalReply, arg: uint16(reply)}, nil)
-	}
-	resend := func(cmd []byte) {
-		s.backend.counters.add(statResent, 1)
-		rebuilt.push(e, cmd)
-	}
-	switch {
-	case e.kind == command.LocalReply:
-		e.arg = arg
-		rebuilt.push(e, nil) // the command that it replies to is never resent
-	case e.kind == command.AbortMarker:
-		e.arg = arg
-		rebuilt.push(e, cmd)
-	case e.kind == command.Internal:
-	case e.kind == command.VerifyRole:
-	case e.kind == command.Client && s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0:
-		replyWith(replyUncertain) // its client ids would refer to different clients on the next node
-	case e.kind.AffectsLaterCommands() && (e.flags&flagLarge != 0 || tx == txExecuting):
-		s.ensureState().MarkUnknown() // the client may continue as if it had been executed
-		replyWith(replyUncertain)
-	case e.flags&flagLarge != 0 && (!sent || refused):
-		replyWith(replyTooLarge)
-	case e.flags&flagLarge != 0 || tx == txExecuting:
-		replyWith(replyUncertain)
-	case refused:
-		if reissued := s.backend.master.commandTable.Load().Reissue(cmd, l.now.Sub(s.lastSend.at)); reissued != nil {
-			cmd = reissued // it was blocked when the node lost its role
-		}
-		resend(cmd)
-	case !sent:
-		resend(cmd)
-	case len(cmd) == 0:
-		replyWith(replyUncertain)
-	case s.resendsExhausted():
-		// This command may be what breaks the connections. Later commands are still resent.
-		s.wait.attempts = 0
-		if replyWith(replyUncertain); e.kind.AffectsLaterCommands() || e.kind == command.Multi || e.kind == command.Discard {
-			s.ensureState().MarkUnknown() // later commands would have a different meaning without it
-		}
-	case tx == txQueued || e.kind.Resendable(cmd), e.kind == command.Wait, e.kind == command.Exec: // not txExecuting, so this EXEC is safe to resend
-		resend(cmd)
-	default:
-		table := s.backend.master.commandTable.Load()
-		reissued := table.Reissue(cmd, l.now.Sub(s.lastSend.at))
-		safeToResend := table.Repeatable(cmd) || s.backend.master.role == config.RoleReplica && table.RefusedByReplica(cmd)
-		switch {
-		case reissued != nil && !s.in.peerClosed && (safeToResend || l.proxy.reissueBlocking):
-			resend(reissued)
-		case safeToResend:
-			resend(cmd)
-		default:
-			replyWith(replyUncertain)
-		}
 	}
 }
 
@@ -347,7 +167,7 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 		reason = errno.Error()
 	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
 		// The node's FIN acknowledges everything that it received, so the rest never arrived.
-		u.session.pending.markUnsent(sys.UnackedBytes(u.fd))
+		u.session.pending.MarkUnsent(sys.UnackedBytes(u.fd))
 	}
 	closedByNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
 	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || u.closedBeforeResume || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
