@@ -7,6 +7,7 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/replication"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -41,7 +42,8 @@ type ackTracker struct {
 	retryAt       time.Time    // earliest time for the next request after a failed one
 	lastReplyAt   time.Time    // when the master last replied to a request, even with an error
 
-	replicationState
+	view *sentinel.View // the most recent serving View, if there has been one
+	replication.Progress
 }
 
 // ackTracker returns the tracker of the session's listener. The listener must have one, that is, it
@@ -184,7 +186,7 @@ func (acks *ackTracker) startRequest(now time.Time) bool {
 	}
 	acks.needsPoll, acks.lastRequestAt = false, now
 	acks.requestSeq++
-	acks.coverWrites()
+	acks.CoverWrites()
 	return true
 }
 
@@ -219,8 +221,9 @@ func (l *loop) applyViewToAcks(backend *backend) {
 		}
 		if otherProcess(backend.view, acks.view) {
 			l.cancelAckRequest(acks)
+			acks.Progress = replication.Progress{}
 		}
-		acks.setView(backend.view)
+		acks.view = backend.view
 	}
 	l.expireAcks(backend)
 }

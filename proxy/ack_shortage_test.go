@@ -53,14 +53,15 @@ func TestWritesWithoutReplicas(t *testing.T) {
 			if got := env.counters().Refused["unreplicated"] - refusedBefore; got != 3 {
 				t.Errorf("refused commands = %d, want 3", got)
 			}
-			trackerState := func() (tracker ackTracker) {
+			trackerState := func() *ackTracker {
+				var tracker ackTracker
 				env.runOnLoop(env.proxy.loops[0], func(l *loop) { tracker = *l.backends[0].ackTrackers[0] })
-				return tracker
+				return &tracker
 			}
 			startSeq := trackerState().requestSeq
 			eventually(t, "polling for replicas to continue without writes", func() bool { return trackerState().requestSeq > startSeq+2 })
 			env.doOnNode(c.Nodes[1], "REPLICAOF", "127.0.0.1", port)
-			eventually(t, "the replica to be counted as linked", func() bool { return trackerState().linkedReplicas == 1 })
+			eventually(t, "the replica to be counted as linked", func() bool { return trackerState().Linked() == 1 })
 			a.retryUntilPrefix(ok, "SET", "k", "9") // The replica may still be loading.
 		})
 	}
@@ -161,7 +162,7 @@ func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 
 // allReplicated reports whether replicas have confirmed all writes of the first listener.
 func (env *testEnv) allReplicated() (replicated bool) {
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { replicated = l.backends[0].ackTrackers[0].unreplicatedFor(time.Now()) == 0 })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { replicated = l.backends[0].ackTrackers[0].UnreplicatedFor(time.Now()) == 0 })
 	return replicated
 }
 
@@ -183,7 +184,9 @@ func TestAddedReplicaIsNoShortage(t *testing.T) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			acks := l.backends[0].ackTrackers[0]
 			ended = !acks.needsPoll && !acks.requestInFlight()
-			acks.lastDropAt = l.now.Add(-testTimeout) // as if acknowledge_timeout had passed
+			if ended {
+				acks.RecordResult(acks.Linked(), true, l.now.Add(-testTimeout)) // the last result again, as if acknowledge_timeout had passed
+			}
 		})
 		return ended
 	})

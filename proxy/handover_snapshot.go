@@ -9,6 +9,7 @@ import (
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -316,7 +317,7 @@ func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *c
 		clientRefs: clientRefs{redirectID: snap.RedirectID},
 		stats:      sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
 		stopwatch:  stopwatch{answered: uint32(snap.Stats[1])},
-		readPos:    readPosition{replPosition: unknownPosition},
+		readPos:    readPosition{Position: replication.Unknown},
 	}
 	if snap.NodeIDs != nil {
 		s.clientRefs.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}

@@ -154,7 +154,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		l.traffic = append(l.traffic, &trafficCounters{})
 		if lis.cfg.Acknowledge != config.AckMaster || lis.cfg.MaxUnreplicated > 0 {
 			backend := l.backends[lis.master.index]
-			backend.ackTrackers = append(backend.ackTrackers, &ackTracker{listener: lis, backend: backend, replicationState: replicationState{view: backend.view, linkedReplicas: -1}})
+			backend.ackTrackers = append(backend.ackTrackers, &ackTracker{listener: lis, backend: backend, view: backend.view})
 		}
 	}
 	l.timer = time.AfterFunc(time.Hour, l.wake)

@@ -8,6 +8,7 @@ import (
 
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -43,11 +44,11 @@ type replicaConn struct {
 	flushScheduled bool         // in loop.replicaFlushQueue
 	active         bool         // in loop.activeReplicas
 
-	replInfo        replicationInfo // from the last reply to cmdOffsetQuery
-	replInfoAt      time.Time       // when that reply arrived
-	lacksMasterData bool            // that reply showed that the replica does not have this master's data
-	lag             time.Duration   // estimated replication lag
-	lastProgressAt  time.Time       // when the last reply arrived, or the first batch was queued after an idle period
+	replInfo        replication.Info // from the last reply to cmdOffsetQuery
+	replInfoAt      time.Time        // when that reply arrived
+	lacksMasterData bool             // that reply showed that the replica does not have this master's data
+	lag             replication.Lag  // estimated replication lag
+	lastProgressAt  time.Time        // when the last reply arrived, or the first batch was queued after an idle period
 	counters        *replicaReadCounters
 }
 
@@ -90,12 +91,12 @@ func (r *replicaConn) isReady(now time.Time) bool {
 // shown that it has caught up.
 func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
 	if v := s.backend.view; !v.Serving() {
-		return r.replInfo.covers(s.readPos.replPosition) && !r.replInfo.syncing || r.replInfoAt.Before(v.Since) || r.replInfoAt.Before(time.Unix(0, s.readPos.observedAt))
+		return r.replInfo.Covers(s.readPos.Position) && !r.replInfo.Syncing || r.replInfoAt.Before(v.Since) || r.replInfoAt.Before(time.Unix(0, s.readPos.observedAt))
 	}
-	if r.replInfo.syncing && now.Sub(r.lastProgressAt) < replicaRefreshInterval {
+	if r.replInfo.Syncing && now.Sub(r.lastProgressAt) < replicaRefreshInterval {
 		return false
 	}
-	return r.replInfo.covers(s.readPos.replPosition) || now.UnixNano()-s.readPos.observedAt >= int64(r.lag)
+	return r.replInfo.Covers(s.readPos.Position) || now.UnixNano()-s.readPos.observedAt >= int64(r.lag)
 }
 
 // queryOffset queues an offset query, unless the last entry in flight already is one.
@@ -202,7 +203,7 @@ func (l *loop) readReplica(r *replicaConn) {
 	u := r.upstream
 	s := r.streamingSession()
 	if r.throttled = s != nil && !r.hasQueuedBatches() && l.isSlowClient(s) && !u.nodeClosed; r.throttled {
-		l.resumeAnswered(r, r.replInfo.positionAfterRead()) // the offset that they are waiting for is stuck behind this reply
+		l.resumeAnswered(r, r.replInfo.PositionAfterRead()) // the offset that they are waiting for is stuck behind this reply
 		return
 	}
 	start := copy(l.buf, u.in)
@@ -351,11 +352,11 @@ func (l *loop) acceptReplicaReply(r *replicaConn, b *readBatch, reply []byte) bo
 		return true
 	}
 	s, backend := b.session, b.session.backend
-	caughtUp := r.replInfo.covers(s.readPos.replPosition)
+	caughtUp := r.replInfo.Covers(s.readPos.Position)
 	if !caughtUp && !b.knownCaughtUp {
-		r.raiseLag(time.Duration(l.now.UnixNano() - s.readPos.observedAt))
+		r.lag.Raise(time.Duration(l.now.UnixNano() - s.readPos.observedAt))
 	}
-	if caughtUp && !r.replInfo.syncing && (!backend.view.Serving() || r.replInfo.replID == backend.replID) {
+	if caughtUp && !r.replInfo.Syncing && (!backend.view.Serving() || r.replInfo.ID == backend.replID) {
 		return true
 	}
 	r.counters.tooOld.Add(uint64(b.count))
@@ -381,14 +382,6 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 	l.requeueBatch(b, commandFailed || b.session.backend.view.Serving())
 }
 
-// raiseLag raises the estimated lag after the replica was found to be behind a client's read
-// position. age is how long ago the client reached that position.
-func (r *replicaConn) raiseLag(age time.Duration) { r.lag = min(2*age, time.Second) }
-
-// decayLag lowers the estimated lag; it is called every replicaRefreshInterval. Otherwise clients
-// that read continuously would never retry a replica that lagged briefly.
-func (r *replicaConn) decayLag() { r.lag -= r.lag / 8 }
-
 // completeBatch finishes an answered batch. resumeAnswered updates the client's read position once
 // it is known.
 func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
@@ -401,14 +394,14 @@ func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
 		l.stopStopwatch(b.session)
 	}
 	if r.answered = append(r.answered, b); r.allowStale {
-		l.resumeAnswered(r, replPosition{})
+		l.resumeAnswered(r, replication.Position{})
 	}
 }
 
 // onOffsetReply handles the reply to cmdOffsetQuery. It returns false if it has closed the
 // connection.
 func (l *loop) onOffsetReply(r *replicaConn, reply []byte) bool {
-	info, ok := parseReplicationInfo(reply)
+	info, ok := replication.ParseInfo(reply)
 	if !ok && r.allowStale && (bytes.HasPrefix(reply, []byte("-NOPERM")) || bytes.HasPrefix(reply, []byte("-ERR unknown command"))) {
 		r.offsetDenied = true // the replica was checked with holdfast's own login when it was dialed
 		return true
@@ -419,9 +412,9 @@ func (l *loop) onOffsetReply(r *replicaConn, reply []byte) bool {
 		return false
 	}
 	r.replInfo, r.replInfoAt = info, l.now
-	r.lacksMasterData = info.hasNoData() || !r.upstream.backend.master.tracker.HadStream(info.replID, info.prevReplID)
-	l.resumeAnswered(r, info.replPosition)
-	if info.isMaster && r.upstream.backend.view.Serving() {
+	r.lacksMasterData = info.HasNoData() || !r.upstream.backend.master.tracker.HadStream(info.ID, info.PrevID)
+	l.resumeAnswered(r, info.Position)
+	if info.IsMaster && r.upstream.backend.view.Serving() {
 		l.onReplicaLost(r, "reports role:master")
 		return false
 	}
@@ -430,13 +423,13 @@ func (l *loop) onOffsetReply(r *replicaConn, reply []byte) bool {
 
 // resumeAnswered sets the read position of the clients whose batches are answered, and resumes
 // them.
-func (l *loop) resumeAnswered(r *replicaConn, position replPosition) {
+func (l *loop) resumeAnswered(r *replicaConn, position replication.Position) {
 	for _, b := range r.answered {
 		s := b.session
 		if l.recycleBatch(b); s == nil {
 			continue
 		}
-		s.readPos = readPosition{replPosition: position, observedAt: l.now.UnixNano()}
+		s.readPos = readPosition{Position: position, observedAt: l.now.UnixNano()}
 		l.finishWaiting(s) // later commands have their own wait
 		if l.sendSyntheticReplies(s) && (s.in.mayHaveMore || len(s.in.buf) > 0) {
 			l.scheduleRead(s)
@@ -470,9 +463,9 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	b.session, s.readPos.batch = nil, nil
 	switch {
 	case toMaster:
-		s.readPos = readPosition{replPosition: unknownPosition}
+		s.readPos = readPosition{Position: replication.Unknown}
 	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than the client's previous position
-		s.readPos = readPosition{replPosition: b.replica.replInfo.positionAfterRead(), observedAt: l.now.UnixNano()}
+		s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now.UnixNano()}
 	}
 	if l.updateRetainedBytes(s); s.phase != phaseClosed && !s.backend.view.Serving() {
 		l.holdRequeued(s, b)
@@ -506,7 +499,7 @@ func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 	u := r.upstream
 	l.log.Debug().Str("master", u.backend.master.name).Str("node", r.addr).Str("reason", reason).Msg("connection to a replica lost")
 	u.backend.counters.add(statUpstreamsLost, 1)
-	l.resumeAnswered(r, r.replInfo.positionAfterRead())
+	l.resumeAnswered(r, r.replInfo.PositionAfterRead())
 	for _, b := range r.inFlight[r.head:] {
 		if b == nil {
 			continue
@@ -519,7 +512,7 @@ func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 		l.recycleBatch(b)
 	}
 	clear(r.inFlight)
-	r.upstream, r.replInfo, r.out, r.inFlight, r.head = nil, replicationInfo{}, r.out[:0], r.inFlight[:0], 0
+	r.upstream, r.replInfo, r.out, r.inFlight, r.head = nil, replication.Info{}, r.out[:0], r.inFlight[:0], 0
 	r.replInfoAt, r.backoffUntil, r.lacksMasterData, r.offsetDenied = time.Time{}, time.Time{}, false, false
 	l.closeUpstream(u)
 	if l.now.Sub(r.connectedAt) < maxBackoff {
@@ -550,7 +543,7 @@ func (l *loop) checkStalledReplicas() {
 		case elapsed > l.proxy.nodeTimeout && sys.UnackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
 			l.onReplicaLost(r, "is not responding")
 		default:
-			l.resumeAnswered(r, r.replInfo.positionAfterRead())
+			l.resumeAnswered(r, r.replInfo.PositionAfterRead())
 			first := true // the first batch may be the cause of the delay
 			for _, b := range r.inFlight[r.head:] {
 				if b != nil && (!first || (b.allFast || l.isBatchOverdue(b)) && r.streamMode == streamNone) {

@@ -10,6 +10,7 @@ import (
 	"holdfast/node"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
@@ -19,6 +20,14 @@ import (
 // allows it (listeners[].reads) and the client has nothing else in flight. The session does not
 // track the batch's progress: replies are delivered as they arrive, and any commands left
 // unanswered are handled as if they had just been received.
+
+// readPosition is the session state that decides whether a replica may serve a client.
+type readPosition struct {
+	replication.Position
+	observedAt  int64      // when the position was recorded, in Unix nanoseconds
+	batch       *readBatch // the batch in flight to a replica, or nil
+	wantsOffset bool       // query the master for the position, so that the next read can use a replica
+}
 
 // readBatch is a group of commands from one client that is in flight to a replica.
 type readBatch struct {
@@ -81,14 +90,14 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 		return false
 	}
 	var r *replicaConn
-	if s.readPos.replPosition != unknownPosition {
+	if s.readPos.Position != replication.Unknown {
 		r = l.pickReplica(s)
 	}
 	if s.readPos.wantsOffset = r == nil; r == nil {
 		return false
 	}
 	b := popOrNew(&l.freeBatches)
-	batch.session, batch.cmds, batch.knownCaughtUp = s, append(b.cmds[:0], buf[:end]...), r.replInfo.covers(s.readPos.replPosition)
+	batch.session, batch.cmds, batch.knownCaughtUp = s, append(b.cmds[:0], buf[:end]...), r.replInfo.Covers(s.readPos.Position)
 	if batch.startedAt = s.wait.since; batch.startedAt.IsZero() {
 		batch.startedAt = l.now
 	}
@@ -158,7 +167,7 @@ func (l *loop) canServeWithoutMaster(s *session) bool {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
 		return false
 	}
-	return l.canUseReplica(s) && s.readPos.replPosition != unknownPosition && l.pickReplica(s) != nil
+	return l.canUseReplica(s) && s.readPos.Position != replication.Unknown && l.pickReplica(s) != nil
 }
 
 // pickReplica returns the connection for a client's next batch, or nil if the batch must go to the
@@ -203,7 +212,7 @@ func (l *loop) refreshReplicaPool(s *session, pool *replicaPool, k replicaPoolKe
 				r.upstream = nil
 			}
 		}
-		r.decayLag()
+		r.lag.Decay()
 		l.pollOffset(r)
 		if r.eligible && r.upstream == nil && !r.dialing && !l.now.Before(r.nextDialAt) {
 			l.dialReplica(s, r, k.poolKey)
@@ -264,12 +273,12 @@ func (l *loop) queryMasterOffset(s *session) {
 		return
 	}
 	if s.listener.cfg.Consistency == config.Eventual {
-		s.readPos.replPosition = replPosition{}
+		s.readPos.Position = replication.Position{}
 		return
 	}
 	for e := range p.All() {
 		if e.Kind != command.Select && e.Kind != command.Internal { // any other command may write, read, or subscribe to other clients' writes
-			s.readPos.replPosition = unknownPosition
+			s.readPos.Position = replication.Unknown
 		}
 	}
 	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.BlocksPipeline() && !p.HasRetries() {
@@ -285,16 +294,16 @@ var cmdOffsetQuery = command.Encode("INFO", "replication")
 // onMasterOffset handles the master's reply to cmdOffsetQuery. If more commands are pending, the
 // read position is left to a later query.
 func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
-	info, ok := parseReplicationInfo(reply)
+	info, ok := replication.ParseInfo(reply)
 	if !ok {
 		l.logOffsetUnknown(u.backend, u.view.Master, reply)
 		return
 	}
 	if s.pending == nil || s.pending.Empty() {
-		s.readPos.replPosition, s.readPos.observedAt = info.replPosition, l.now.UnixNano()
+		s.readPos.Position, s.readPos.observedAt = info.Position, l.now.UnixNano()
 	}
 	if u.usable() && u.view == u.backend.view {
-		u.backend.replID = info.replID
+		u.backend.replID = info.ID
 	}
 }
 
@@ -307,7 +316,7 @@ func (l *loop) logOffsetUnknown(backend *backend, node string, reply []byte) {
 // applyViewToReplicas applies a new View. If no master is serving, it tries to send held commands to replicas.
 func (l *loop) applyViewToReplicas(backend *backend) {
 	if backend.view.Serving() {
-		backend.replID = parseReplID([]byte(backend.view.Stream))
+		backend.replID = replication.ParseID([]byte(backend.view.Stream))
 		for _, pool := range backend.replicaPools {
 			pool.refreshedAt = time.Time{}
 		}
@@ -328,7 +337,7 @@ func (l *loop) retryAllHeld(backend *backend) {
 
 // retryHeld sends the commands of a held client to a replica, if one can serve them now.
 func (l *loop) retryHeld(s *session) {
-	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.replPosition == unknownPosition || l.pickReplica(s) == nil {
+	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.Position == replication.Unknown || l.pickReplica(s) == nil {
 		return
 	}
 	buf := s.in.buf

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/proxy/internal/replication"
 	"holdfast/sentinel"
 )
 
@@ -386,10 +387,10 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
-				b := &readBatch{session: s, replica: &replicaConn{replInfo: replicationInfo{replPosition: replPosition{1, 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
-				s.readPos = readPosition{replPosition: replPosition{1, 900}, batch: b}
-				if l.requeueBatch(b, false); s.readPos.replPosition != unknownPosition {
-					t.Errorf("read position = %+v, want unknown", s.readPos.replPosition)
+				b := &readBatch{session: s, replica: &replicaConn{replInfo: replication.Info{Position: replication.Position{ID: 1, Offset: 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
+				s.readPos = readPosition{Position: replication.Position{ID: 1, Offset: 900}, batch: b}
+				if l.requeueBatch(b, false); s.readPos.Position != replication.Unknown {
+					t.Errorf("read position = %+v, want unknown", s.readPos.Position)
 				}
 			}
 		})

@@ -42,7 +42,7 @@ func (s *session) encodeReply(r inflight.Reply, now time.Time) []byte {
 	case inflight.ReplyStateTooLarge:
 		return []byte("-ERR this command changes the connection state and is too large to be replayed after a failover (limits.replay_bytes)\r\n")
 	case inflight.ReplyUnreplicated:
-		return s.listener.noReplicasError(&s.ackTracker().replicationState, s.backend.view, now)
+		return s.ackTracker().noReplicasError(now)
 	case inflight.ReplyExecAbort:
 		return []byte("-EXECABORT Transaction discarded because of previous errors.\r\n")
 	case inflight.ReplyExecWithoutMulti:

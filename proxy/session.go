@@ -7,6 +7,7 @@ import (
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/replication"
 )
 
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
@@ -144,7 +145,7 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 		s.pin.reason = command.PinMode
 	}
 	if lis.cfg.Consistency == config.BySession {
-		s.readPos.replPosition = unknownPosition // it may have learned of other clients' writes by other means
+		s.readPos.Position = replication.Unknown // it may have learned of other clients' writes by other means
 	}
 	s.setAuthenticated(lis.cfg.Password == "")
 	if _, err := l.registerFD(conn.fd, s, nil); err != nil {
