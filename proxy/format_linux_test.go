@@ -13,13 +13,13 @@ import (
 	"holdfast/internal/upgrade"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
 
-func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
-	upgrade.CheckJSONTags(t, sessionSnapshot{})
-	upgrade.CheckConstValues(t, replyModeOn, accessUnknown, unblockNone, wroteNowhere)
+func TestFormatHasExplicitConstants(t *testing.T) {
+	upgrade.CheckConstValues(t, replyModeOn, accessUnknown, unblockNone)
 }
 
 func TestFormatOfClientSnapshots(t *testing.T) {
@@ -27,16 +27,16 @@ func TestFormatOfClientSnapshots(t *testing.T) {
 	upgrade.Golden(t, "clients.txt", clientSamples(l), func(t *testing.T, c clientSample, golden []byte) {
 		upgrade.CheckJSON(t, c.encode(t, l), golden)
 
-		snapshot, state, pending, err := decodeSnapshot(golden)
+		snap, err := snapshot.Decode(golden)
 		must(t, err)
-		lis := l.proxy.findListener(snapshot.Listener, snapshot.Master)
+		lis := l.proxy.findListener(snap.Listener, snap.Master)
 		if c.shadow { // a shadow subscriber's listener is looked up by Via
 			lis = l.proxy.listeners[c.listener]
 		}
-		must(t, snapshot.checkListener(lis))
+		must(t, checkListener(snap, lis))
 		want := c.newSession(t, l)
-		got := snapshot.newSession(l, want.fd, lis, state)
-		got.pending = pending
+		got := l.sessionFromSnapshot(snap, want.fd, lis)
+		got.pending = snap.Pending
 		checkEqual := func(what string, got, want any) {
 			t.Helper()
 			if !reflect.DeepEqual(got, want) {
@@ -45,17 +45,17 @@ func TestFormatOfClientSnapshots(t *testing.T) {
 		}
 
 		// These fields get their final values only when the session is attached to a loop.
-		var wroteTo *nodeProcess
+		var wroteTo *snapshot.Process
 		if u := want.lastSend.writeUpstream; u != nil {
-			wroteTo = &nodeProcess{Node: u.view.Master, RunID: u.view.RunID}
+			wroteTo = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}
 		}
-		var exclusive *upstreamSnapshot
+		var exclusive *snapshot.Upstream
 		if u := want.upstream; u != nil {
-			exclusive = &upstreamSnapshot{nodeProcess: nodeProcess{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: u.unblock, In: u.in}
+			exclusive = &snapshot.Upstream{Process: snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted, Unblock: uint8(u.unblock), In: u.in}
 		}
-		checkEqual("WriteLocation", snapshot.WriteLocation, c.wantWriteLocation)
-		checkEqual("WriteTarget", snapshot.WriteTarget, wroteTo)
-		checkEqual("Upstream", snapshot.Upstream, exclusive)
+		checkEqual("WriteLocation", snap.WriteLocation, c.wantWriteLocation)
+		checkEqual("WriteTarget", snap.WriteTarget, wroteTo)
+		checkEqual("Upstream", snap.Upstream, exclusive)
 		want.upstream, want.lastSend.writeUpstream, want.lastSend.multipleUpstreams = nil, nil, false
 
 		// A State's version restarts in each process, so compare the encodings.
@@ -112,8 +112,8 @@ func newFormatLoop(t *testing.T) *loop {
 type clientSample struct {
 	listener          int
 	setup             func(*session)
-	wantWriteLocation writeLocation // expected WriteLocation in the snapshot
-	shadow            bool          // encode the snapshot for a shadow subscriber
+	wantWriteLocation snapshot.WriteLocation // expected WriteLocation in the snapshot
+	shadow            bool                   // encode the snapshot for a shadow subscriber
 }
 
 func (c clientSample) newSession(t *testing.T, l *loop) *session {
@@ -166,7 +166,7 @@ func clientSamples(l *loop) map[string]clientSample {
 	newUpstream := func() *upstream {
 		return &upstream{id: 77, view: &sentinel.View{Master: "192.0.2.1:6379", RunID: "run-1"}}
 	}
-	relay := &relayInfo{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
+	relay := &snapshot.Endpoints{Process: 4242, Local: netip.MustParseAddrPort("192.0.2.100:7000"), Peer: netip.MustParseAddrPort("[2001:db8::7]:50000")}
 	all := map[string]clientSample{
 		"new":               {},
 		"unchecked":         {listener: formatOpen},
@@ -174,9 +174,9 @@ func clientSamples(l *loop) map[string]clientSample {
 		"password/given":    {listener: formatPassword, setup: func(s *session) { s.auth.authenticated = true }},
 		"listener/replicas": {listener: formatReplicas},
 		"pin/mode":          {listener: formatDedicated, setup: func(s *session) { s.pin.reason = command.PinMode }},
-		"wrote/own":         {listener: formatOpen, wantWriteLocation: wroteOnExclusive, setup: func(s *session) { s.upstream = newUpstream(); s.lastSend.writeUpstream = s.upstream }},
-		"wrote/other":       {listener: formatOpen, wantWriteLocation: wroteOnOther, setup: func(s *session) { s.lastSend.writeUpstream = newUpstream() }},
-		"wrote/both": {listener: formatOpen, wantWriteLocation: wroteOnBoth, setup: func(s *session) {
+		"wrote/own":         {listener: formatOpen, wantWriteLocation: snapshot.WroteOnExclusive, setup: func(s *session) { s.upstream = newUpstream(); s.lastSend.writeUpstream = s.upstream }},
+		"wrote/other":       {listener: formatOpen, wantWriteLocation: snapshot.WroteOnOther, setup: func(s *session) { s.lastSend.writeUpstream = newUpstream() }},
+		"wrote/both": {listener: formatOpen, wantWriteLocation: snapshot.WroteOnBoth, setup: func(s *session) {
 			s.upstream = newUpstream()
 			s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = s.upstream, true
 		}},

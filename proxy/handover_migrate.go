@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/handover"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 )
@@ -16,7 +17,7 @@ import (
 // Their upstreams do not migrate. The target machine opens new ones, as after a failover.
 
 // SnapshotVersion is the format version of Client.Form. Both machines must use the same version.
-const SnapshotVersion = snapshotVersion
+const SnapshotVersion = snapshot.Version
 
 var (
 	errClientLimit = errors.New("limits.max_clients or the open file limit is reached")
@@ -164,31 +165,28 @@ func (p *Proxy) listenerAt(to netip.AddrPort, master string) *listener {
 // Receive checks whether a client that is migrating from another machine, and is connected to the
 // address to, can be resumed here. To resume it, call resume once with its socket and the bytes
 // that the socket had not sent yet. If resume returns an error, the caller still owns the socket.
-func (p *Proxy) Receive(snapshot []byte, to netip.AddrPort, shadows *ShadowSubscribers) (resume func(fd int, unsent []byte) error, err error) {
-	snap, state, pending, err := decodeSnapshot(snapshot)
+func (p *Proxy) Receive(form []byte, to netip.AddrPort, shadows *ShadowSubscribers) (resume func(fd int, unsent []byte) error, err error) {
+	snap, err := snapshot.Decode(form)
 	if err != nil {
 		return nil, err
 	}
 	lis := p.listenerAt(to, snap.Master)
-	if err := snap.checkListener(lis); err != nil {
+	if err := checkListener(snap, lis); err != nil {
 		return nil, err
 	}
 	return func(fd int, unsent []byte) error {
-		snap.Upstream, snap.migrated, snap.Out = nil, true, append(unsent, snap.Out...)
-		if snap.WriteLocation != wroteNowhere {
-			snap.WriteLocation = wroteOnOther
+		snap.Upstream, snap.Out = nil, append(unsent, snap.Out...)
+		if snap.WriteLocation != snapshot.WroteNowhere {
+			snap.WriteLocation = snapshot.WroteOnOther
 		}
-		shadowState, upstreamFDs := shadows.takeOver(snap)
-		switch {
-		case upstreamFDs != nil:
-			state, snap.migrated = shadowState, false
-		case state.Subscribed() || state.Monitors():
+		upstreamFDs := shadows.takeOver(snap)
+		if upstreamFDs == nil && (snap.State.Subscribed() || snap.State.Monitors()) {
 			return errShadowLost
 		}
 		err := errClientLimit
 		if p.FreeClientSlots() > 0 {
 			sys.SetClientOptions(fd)
-			if p.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession(append([]int{fd}, upstreamFDs...), snap, lis, state, pending) }) {
+			if p.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession(append([]int{fd}, upstreamFDs...), snap, lis, upstreamFDs == nil) }) {
 				return nil
 			}
 			err = errShuttingDown

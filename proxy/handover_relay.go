@@ -4,11 +4,11 @@ import (
 	"bytes"
 	"errors"
 	"maps"
-	"net/netip"
 	"os"
 	"sync"
 	"syscall"
 
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -33,23 +33,15 @@ type relay struct {
 	sessionEOF  bool // the session's output has ended
 }
 
-// relayInfo describes a client's TCP connection and the process that owns it. For a relayed TLS
-// client, that is an older process.
-type relayInfo struct {
-	Process int            `json:"Process"` // pid of that process
-	Local   netip.AddrPort `json:"Local"`   // local address of the client's connection
-	Peer    netip.AddrPort `json:"Peer"`
-}
-
 // endpoints returns the local and the remote address of a client's connection.
-func (s *session) endpoints() relayInfo {
+func (s *session) endpoints() snapshot.Endpoints {
 	if s.relayedBy != nil {
 		return *s.relayedBy
 	}
 	if s.proxiedPeer != nil {
-		return relayInfo{os.Getpid(), sys.LocalAddress(s.fd), *s.proxiedPeer}
+		return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: *s.proxiedPeer}
 	}
-	return relayInfo{os.Getpid(), sys.LocalAddress(s.fd), sys.PeerAddress(s.fd)}
+	return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: sys.PeerAddress(s.fd)}
 }
 
 // relayedClientCounts counts the clients whose TLS another process handles, by that process.

@@ -2,13 +2,12 @@ package proxy
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/netip"
 	"slices"
 	"time"
 
-	"holdfast/proxy/command"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -57,10 +56,9 @@ func (l *loop) ensureCaughtUp(s *session) bool {
 // subscriber. RelayedBy carries the client's addresses, from which that machine finds the listener.
 func (s *session) shadowSnapshot() ([]byte, error) {
 	endpoints := s.endpoints()
-	snap := sessionSnapshot{Version: snapshotVersion, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
+	snap := snapshot.Session{State: s.state, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: uint8(s.auth.access), ReplyMode: uint8(s.out.replyMode),
 		PinPermanent: s.pin.permanent, Pin: s.pin.reason, RelayedBy: &endpoints}
-	snap.State, _ = s.state.AppendBinary(nil)
-	return json.Marshal(snap)
+	return snap.Encode()
 }
 
 // ShadowSubscribers receives messages on behalf of clients that are about to migrate from another
@@ -89,8 +87,8 @@ func (p *Proxy) StartShadowSubscribers(ctx context.Context, snapshots [][]byte) 
 	return ss
 }
 
-func (ss *ShadowSubscribers) add(snapshot []byte) error {
-	snap, state, _, err := decodeSnapshot(snapshot)
+func (ss *ShadowSubscribers) add(form []byte) error {
+	snap, err := snapshot.Decode(form)
 	if err != nil || snap.RelayedBy == nil {
 		return errors.Join(err, errNoListener)
 	}
@@ -105,8 +103,7 @@ func (ss *ShadowSubscribers) add(snapshot []byte) error {
 	if err != nil {
 		return err
 	}
-	snap.migrated = true
-	if !ss.proxy.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession([]int{sessionFD}, snap, lis, state, nil) }) {
+	if !ss.proxy.loopForClient(snap.ID).post(func(l *loop) { l.restoreSession([]int{sessionFD}, snap, lis, true) }) {
 		sys.Close(clientFD)
 		sys.Close(sessionFD)
 		return errShuttingDown
@@ -142,27 +139,27 @@ func (ss *ShadowSubscribers) Close() {
 	}
 }
 
-// takeOver transfers a shadow subscriber's messages and upstream to the client's snapshot. It
-// returns the shadow's state and the descriptor of its upstream, or nil if there is no usable
-// shadow.
-func (ss *ShadowSubscribers) takeOver(snap *sessionSnapshot) (state *command.State, upstreamFDs []int) {
+// takeOver transfers a shadow subscriber's state, messages and upstream to the client's snapshot.
+// It returns the descriptor of that upstream, or nil if there is no usable shadow.
+func (ss *ShadowSubscribers) takeOver(snap *snapshot.Session) (upstreamFDs []int) {
 	shadow, ok := ss.byID[snap.ID]
 	if !ok {
-		return nil, nil
+		return nil
 	}
 	delete(ss.byID, snap.ID)
 	defer sys.Close(shadow.clientFD)
 	c, messages := ss.detach(shadow, snap.ID)
 	if c.Form == nil {
-		return nil, nil
+		return nil
 	}
 	sys.Close(c.Files[0])
-	shadowSnap, state, _, err := decodeSnapshot(c.Form)
+	shadowSnap, err := snapshot.Decode(c.Form)
 	if err != nil || shadowSnap.Upstream == nil {
-		return nil, nil
+		return nil
 	}
 	snap.Out, snap.Upstream, snap.Pin = slices.Concat(snap.Out, messages, shadowSnap.Out), shadowSnap.Upstream, shadowSnap.Pin
-	return state, c.Files[1:]
+	snap.State = shadowSnap.State
+	return c.Files[1:]
 }
 
 // partialMessageTimeout is how long all migrating clients wait, in total, for partly received

@@ -2,14 +2,13 @@ package proxy
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
-	"net/netip"
 	"time"
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/replication"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -26,64 +25,10 @@ type Client struct {
 	lastServedAt time.Time
 }
 
-// snapshotVersion is the format version of Client.Form. A process refuses a client whose version it
-// does not know, so the keys and numbers of version 1 must never change. See "The handover format"
-// in docs/handover-format.md.
-const snapshotVersion = 1
-
-// sessionSnapshot is the decoded form of Client.Form.
-type sessionSnapshot struct {
-	Version          int           `json:"Form"`
-	Listener         string        `json:"Listener"` // the configured address
-	Master           string        `json:"Master"`   // the master's name
-	ID               uint64        `json:"ID"`
-	Authenticated    bool          `json:"Authed,omitempty"`
-	Access           accessState   `json:"Access,omitempty"`
-	ReplyMode        replyMode     `json:"Replies,omitempty"`
-	FailoverNotified bool          `json:"Braced,omitempty"`
-	Stalled          bool          `json:"Stalled,omitempty"`
-	LastBlockingSeq  uint64        `json:"Lasting,omitempty"`
-	PinPermanent     bool          `json:"ForGood,omitempty"`
-	UnknownState     bool          `json:"Unknown,omitempty"`
-	Pin              command.Pin   `json:"Pin"`
-	RedirectID       uint64        `json:"Redirect,omitempty"`
-	State            []byte        `json:"State,omitempty"` // empty for a connection in its initial state
-	In               []byte        `json:"In,omitempty"`    // input received but not yet accepted
-	Out              []byte        `json:"Out,omitempty"`   // output not yet written to the client
-	WriteLocation    writeLocation `json:"Wrote,omitempty"`
-
-	WriteTarget       *nodeProcess      `json:"WroteTo,omitempty"`
-	NodeIDs           map[uint64]uint64 `json:"Named,omitempty"`     // see clientLookup.nodeIDs
-	PasswordUnchecked bool              `json:"Unchecked,omitempty"` // the client sent no password, and its listener had neither a password nor trust
-
-	inflight.Exported       // the pending commands
-	SinceLastSend     int64 `json:"Age,omitempty"` // nanoseconds since the last write to its upstream
-
-	// Release 8f31a87 ignores these fields and resets their values.
-	Waited             int64           `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
-	Attempts           int             `json:"Tries,omitempty"`
-	PinRemaining       uint8           `json:"Run,omitempty"`
-	PinRemainingReason command.Pin     `json:"RunWhy,omitempty"`
-	ProxiedPeer        *netip.AddrPort `json:"Peer,omitempty"`
-
-	Stats [4]uint64 `json:"Record,omitzero"` // see sessionStats
-
-	RelayedBy *relayInfo        `json:"Via,omitempty"`
-	Upstream  *upstreamSnapshot `json:"Own,omitempty"`
-
-	migrated bool // the client comes from another machine and has no upstream
-}
-
-// nodeProcess identifies a verified master process.
-type nodeProcess struct {
-	Node  string `json:"Node"`
-	RunID string `json:"RunID"`
-}
-
-// toView returns current if it is serving and its master is p, and otherwise a placeholder View for
+// viewOf returns current if it is serving and its master is p, and otherwise a placeholder View for
 // p. A matching run id is enough, because another machine may reach the same Redis process at a
 // different address. A nil p means the current master.
-func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
+func viewOf(p *snapshot.Process, current *sentinel.View) *sentinel.View {
 	if p == nil {
 		return current
 	}
@@ -94,26 +39,6 @@ func (p *nodeProcess) toView(current *sentinel.View) *sentinel.View {
 	}
 	return &previous
 }
-
-type upstreamSnapshot struct {
-	nodeProcess
-	ID           uint64       `json:"ID"` // the node's id for the connection
-	RoleVerified bool         `json:"Proven"`
-	Tainted      bool         `json:"Soiled"`
-	Unblock      unblockState `json:"LetGo,omitempty"`
-	In           []byte       `json:"In"` // a partly received reply
-}
-
-// writeLocation is where a client's last write was sent, which matters for a later WAIT.
-type writeLocation uint8
-
-// The numbers are part of the handover format.
-const (
-	wroteNowhere     writeLocation = 0
-	wroteOnExclusive writeLocation = 1 // on the session's exclusive upstream
-	wroteOnOther     writeLocation = 2 // on another upstream
-	wroteOnBoth      writeLocation = 3 // on the exclusive upstream, after earlier writes on another
-)
 
 // cannotHandOver reports whether a session must stay in this process until it closes. This includes
 // sessions whose exclusive upstream uses TLS: the TLS state cannot be handed over, and a relay
@@ -156,8 +81,8 @@ func (u *upstream) isQuiescent() bool {
 // detachSession removes a quiescent session from the loop and returns its snapshot. Its descriptors
 // stay open.
 func (l *loop) detachSession(s *session) (Client, error) {
-	snap := sessionSnapshot{
-		Version: snapshotVersion, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: s.auth.access, ReplyMode: s.out.replyMode,
+	snap := snapshot.Session{
+		State: s.state, Pending: s.pending, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: uint8(s.auth.access), ReplyMode: uint8(s.out.replyMode),
 		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.clientRefs.redirectID,
 		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy, ProxiedPeer: s.proxiedPeer,
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
@@ -168,18 +93,14 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		snap.Waited = int64(l.now.Sub(s.wait.since))
 	}
 	if u := s.lastSend.writeUpstream; u != nil {
-		snap.WriteTarget = &nodeProcess{u.view.Master, u.view.RunID}
+		snap.WriteTarget = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}
 	}
-	if s.state != nil {
-		snap.State, _ = s.state.AppendBinary(nil)
-	}
-	snap.Exported = s.pending.Export()
 	c := Client{Files: []int{s.fd}, lastServedAt: l.now}
 	if s.isQuiescing(l.now) {
 		c.lastServedAt = s.closure.quiesceStartedAt
 	}
 	if u := s.upstream; u != nil && u.shared == nil {
-		snap.Upstream = &upstreamSnapshot{nodeProcess: nodeProcess{u.view.Master, u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: u.unblock, In: u.in}
+		snap.Upstream = &snapshot.Upstream{Process: snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: uint8(u.unblock), In: u.in}
 		c.Files = append(c.Files, u.fd)
 	}
 	var tlsRelay *relay
@@ -188,7 +109,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		snap.RelayedBy, snap.Out, tlsRelay = &endpoints, nil, &relay{clientFD: s.fd, tls: s.tls, toClient: bytes.Clone(s.out.buf)}
 	}
 	var err error
-	if c.Form, err = json.Marshal(snap); err != nil {
+	if c.Form, err = snap.Encode(); err != nil {
 		return Client{}, err
 	}
 	if tlsRelay != nil {
@@ -220,16 +141,16 @@ func (l *loop) detachSession(s *session) (Client, error) {
 func (s *session) usesProxyLogin() bool { return s.state.Identity() == nil && !s.isAnonymous() }
 
 // writeLocation returns where the last write was sent, relative to the session's current upstream.
-func (st *sendState) writeLocation(current *upstream) writeLocation {
+func (st *sendState) writeLocation(current *upstream) snapshot.WriteLocation {
 	switch {
 	case st.writeUpstream == nil:
-		return wroteNowhere
+		return snapshot.WroteNowhere
 	case st.writeUpstream != current || current.shared != nil:
-		return wroteOnOther
+		return snapshot.WroteOnOther
 	case st.multipleUpstreams:
-		return wroteOnBoth
+		return snapshot.WroteOnBoth
 	}
-	return wroteOnExclusive
+	return snapshot.WroteOnExclusive
 }
 
 // Adopt resumes a client that was detached by this or another process. If it returns an error, the
@@ -249,7 +170,7 @@ func (p *Proxy) Accept(c Client) (resume func() error, err error) { return p.acc
 // acceptSnapshot implements Accept. handoverRefused marks a client that a new process has refused,
 // so that it is not offered again.
 func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() error, err error) {
-	snap, state, pending, err := decodeSnapshot(c.Form)
+	snap, err := snapshot.Decode(c.Form)
 	switch {
 	case err != nil:
 		return nil, err
@@ -257,12 +178,12 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 		return nil, fmt.Errorf("invalid client snapshot: unexpected number of file descriptors (%d)", len(c.Files))
 	}
 	lis := p.findListener(snap.Listener, snap.Master)
-	if err := snap.checkListener(lis); err != nil {
+	if err := checkListener(snap, lis); err != nil {
 		return nil, err
 	}
 	return func() error {
 		if !p.loopForClient(snap.ID).post(func(l *loop) {
-			l.restoreSession(c.Files, snap, lis, state, pending).closure.handoverRefused = handoverRefused
+			l.restoreSession(c.Files, snap, lis, false).closure.handoverRefused = handoverRefused
 		}) {
 			return errShuttingDown
 		}
@@ -273,47 +194,28 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 // checkListener returns an error if the client cannot be resumed on lis, which may be nil. A change
 // to the listener's password setting must not let a client that has not authenticated use
 // holdfast's login.
-func (snap *sessionSnapshot) checkListener(lis *listener) error {
+func checkListener(snap *snapshot.Session, lis *listener) error {
 	switch {
 	case lis == nil:
 		return errNoListener
-	case snap.PasswordUnchecked && lis.cfg.Password != "" && (lis.upstreamLogin().Password != "" || snap.Access == accessNeedsLogin),
+	case snap.PasswordUnchecked && lis.cfg.Password != "" && (lis.upstreamLogin().Password != "" || accessState(snap.Access) == accessNeedsLogin),
 		!snap.Authenticated && lis.cfg.Password == "" && snap.Upstream != nil:
 		return errUnauthenticatedClient
 	}
 	return nil
 }
 
-// decodeSnapshot decodes Client.Form.
-func decodeSnapshot(snapshot []byte) (snap *sessionSnapshot, state *command.State, pending *inflight.Queue, err error) {
-	snap = &sessionSnapshot{}
-	switch err := json.Unmarshal(snapshot, snap); {
-	case err != nil:
-		return nil, nil, nil, err
-	case snap.Version != snapshotVersion:
-		return nil, nil, nil, fmt.Errorf("unsupported client snapshot version %d", snap.Version)
-	}
-	if snap.State != nil {
-		state = &command.State{}
-		if err := state.UnmarshalBinary(snap.State); err != nil {
-			return nil, nil, nil, err
-		}
-	}
-	pending, err = snap.Import()
-	return snap, state, pending, err
-}
-
-// newSession creates the client's session. lis may be configured differently from the client's
+// sessionFromSnapshot creates the client's session. lis may be configured differently from the client's
 // previous listener.
-func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *command.State) *session {
+func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener) *session {
 	s := &session{
-		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: state,
+		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: snap.State,
 		in:         clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
-		out:        clientOutput{buf: snap.Out, replyMode: snap.ReplyMode, failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
+		out:        clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
 		lastSend:   sendState{at: l.now.Add(-time.Duration(snap.SinceLastSend))},
 		pin:        pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
 		wait:       waitState{attempts: snap.Attempts},
-		auth:       authState{access: snap.Access},
+		auth:       authState{access: accessState(snap.Access)},
 		clientRefs: clientRefs{redirectID: snap.RedirectID},
 		stats:      sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
 		stopwatch:  stopwatch{answered: uint32(snap.Stats[1])},
@@ -322,7 +224,7 @@ func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *c
 	if snap.NodeIDs != nil {
 		s.clientRefs.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}
 	}
-	if s.setAuthenticated(snap.Authenticated || lis.cfg.Password == ""); snap.Access == accessNeedsLogin && s.isAnonymous() {
+	if s.setAuthenticated(snap.Authenticated || lis.cfg.Password == ""); accessState(snap.Access) == accessNeedsLogin && s.isAnonymous() {
 		s.setLoginRequired(true)
 	}
 	s.auth.passwordExempt = snap.PasswordUnchecked && lis.cfg.Password != ""
@@ -337,9 +239,10 @@ func (snap *sessionSnapshot) newSession(l *loop, fd int, lis *listener, state *c
 	return s
 }
 
-// restoreSession resumes a client from its snapshot in this loop.
-func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener, state *command.State, pending *inflight.Queue) *session {
-	s := snap.newSession(l, files[0], lis, state)
+// restoreSession resumes a client from its snapshot in this loop. lostUpstream is set for a client
+// whose upstream has stayed on another machine.
+func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener, lostUpstream bool) *session {
+	s, pending := l.sessionFromSnapshot(snap, files[0], lis), snap.Pending
 	l.numSessions++
 	lis.clients.Add(1)
 	l.proxy.clients.Add(1)
@@ -365,14 +268,14 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 	}
 	if len(lis.cfg.Networks) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
 		l.closeSession(s, closeDenied)
-	} else if snap.migrated {
+	} else if lostUpstream {
 		l.recoverAndDetach(s)
 	}
 	if s.phase == phaseClosed {
 		return s
 	}
-	if snap.WriteLocation >= wroteOnOther {
-		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: snap.WriteTarget.toView(s.backend.view)}, snap.WriteLocation == wroteOnBoth
+	if snap.WriteLocation >= snapshot.WroteOnOther {
+		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: viewOf(snap.WriteTarget, s.backend.view)}, snap.WriteLocation == snapshot.WroteOnBoth
 	}
 	if s.phase == phaseIdle && (s.pending != nil || s.state.ReceivesPushes()) {
 		l.requestUpstream(s)
@@ -387,9 +290,9 @@ func (l *loop) restoreSession(files []int, snap *sessionSnapshot, lis *listener,
 
 // restoreUpstream attaches a session to the exclusive upstream that was transferred with it. If
 // that node is no longer the master, the commands in flight are recovered as in a failover.
-func (l *loop) restoreUpstream(s *session, fd int, saved *upstreamSnapshot, pending *inflight.Queue) {
+func (l *loop) restoreUpstream(s *session, fd int, saved *snapshot.Upstream, pending *inflight.Queue) {
 	backend := s.backend
-	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: saved.toView(backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: saved.Unblock, in: saved.In, stateVersion: s.state.Version(), readPending: true}
+	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: viewOf(&saved.Process, backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: unblockState(saved.Unblock), in: saved.In, stateVersion: s.state.Version(), readPending: true}
 	if _, err := l.registerFD(fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(fd)
 		s.pending = pending

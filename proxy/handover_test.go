@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -204,7 +205,7 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 	eventually(t, "the client to be offered", func() bool {
 		env.proxy.HandOver(env.ctx, func(all []Client) []bool {
 			for _, one := range all {
-				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], snapshotVersion+1)
+				one.Form = fmt.Appendf(nil, `%s,"Form":%d}`, one.Form[:len(one.Form)-1], snapshot.Version+1)
 				_, err := env.proxy.Accept(one)
 				refusal.Store(fmt.Sprint(err))
 			}
@@ -212,7 +213,7 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 		})
 		return refusal.Load() != nil
 	})
-	if got := refusal.Load(); got != fmt.Sprintf("unsupported client snapshot version %d", snapshotVersion+1) {
+	if got := refusal.Load(); got != fmt.Sprintf("unsupported client snapshot version %d", snapshot.Version+1) {
 		t.Errorf("Accept error = %v, want an unknown snapshot version", got)
 	}
 	c.doExpect(bulk("me"), "CLIENT", "GETNAME")

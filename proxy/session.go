@@ -8,6 +8,7 @@ import (
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/replication"
+	"holdfast/proxy/internal/snapshot"
 )
 
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
@@ -17,9 +18,9 @@ type session struct {
 	backend     *backend
 	id          uint64 // the client's CLIENT ID
 	fd          int
-	tls         *tlsConn        // nil without TLS
-	relayedBy   *relayInfo      // nil if fd is the client's own socket
-	proxiedPeer *netip.AddrPort // the client's address from a PROXY header; nil without one
+	tls         *tlsConn            // nil without TLS
+	relayedBy   *snapshot.Endpoints // nil if fd is the client's own socket
+	proxiedPeer *netip.AddrPort     // the client's address from a PROXY header; nil without one
 
 	phase    phase
 	state    *command.State  // connection state set by commands; nil if there is none yet
