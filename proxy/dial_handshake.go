@@ -241,7 +241,7 @@ func (h *handshake) replay(steps []command.Step) error {
 			if err != nil {
 				return err
 			}
-			if isMessage(reply) {
+			if command.IsMessageFrame(reply) {
 				h.messages = append(h.messages, reply...)
 				continue
 			}
@@ -250,7 +250,7 @@ func (h *handshake) replay(steps []command.Step) error {
 				reply = reply.Redacted("AUTH")
 			}
 			switch {
-			case st.Soft && classifyRefusal(reply) != refusalNone:
+			case st.Soft && command.ClassifyRefusal(reply) != command.RefusalNone:
 				return fmt.Errorf("%s refused: %s (%w)", st.What, firstLine(reply), errRequeueLater)
 			case bytes.HasPrefix(reply, []byte("-BUSY ")): // also for a soft step, whose state would be lost
 				return &busyError{firstLine(reply)}
@@ -289,18 +289,4 @@ func isTransientError(reply []byte) bool {
 		}
 	}
 	return false
-}
-
-// isMessage reports whether reply is a pushed message or a line of MONITOR output, as opposed to a
-// subscription confirmation or a status reply. Messages can arrive while subscriptions are being
-// replayed.
-func isMessage(reply []byte) bool {
-	if reply[0] == '+' {
-		return '0' <= reply[1] && reply[1] <= '9'
-	}
-	if reply[0] != '*' && reply[0] != '>' {
-		return false
-	}
-	kind, _ := resp.FirstTwo(reply)
-	return !bytes.HasSuffix(kind, []byte("subscribe"))
 }

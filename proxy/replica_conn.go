@@ -372,7 +372,7 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 		return
 	}
 	commandFailed := reply[0] == '-'
-	if classifyRefusal(reply) == refusalNotMaster {
+	if command.ClassifyRefusal(reply) == command.RefusalNotMaster {
 		commandFailed, b.replica.backoffUntil = false, l.now.Add(maxBackoff)
 		b.replica.eligible = b.replica.eligible && !b.replica.offsetDenied
 	}

@@ -244,7 +244,7 @@ func TestReadsReturnToReplicaAfterLag(t *testing.T) {
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		for _, pool := range l.backends[0].replicaPools {
 			for _, r := range pool.conns {
-				r.lag = time.Second
+				r.lag.Raise(time.Second)
 			}
 		}
 	})

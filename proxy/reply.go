@@ -32,7 +32,7 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 		}
 		return false
 	case streamNone:
-		if s.state.ExecInProgress() && (u.scanner.Type() != '>' || !isMessage(frame)) {
+		if s.state.ExecInProgress() && (u.scanner.Type() != '>' || !command.IsMessageFrame(frame)) {
 			return s.processExtraExecReply(frame)
 		}
 		if isPush, deliver := u.handlePush(frame); isPush {

@@ -5,57 +5,13 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 )
 
 // A command is resent if the node refused it without executing any part of it. The error text is
 // the only evidence of that, so it must match the server's wording exactly, and the command must
 // not be one that can return custom errors.
-
-// nodeRefusal is why a node did not execute a command.
-type nodeRefusal uint8
-
-const (
-	refusalNone       nodeRefusal = iota
-	refusalNotMaster              // the node is not a master, or not yet
-	refusalReadOnly               // the node is a replica and refuses writes
-	refusalNoReplicas             // the node has fewer replicas than min-replicas-to-write requires
-)
-
-// refusalByMessage lists the errors that Redis 6 to 8 and Valkey return when they are not a master
-// (rejectCommand in server.c, disconnectAllBlockedClients in blocked.c, and execCommand in Redis
-// 6.0).
-var refusalByMessage = map[string]nodeRefusal{
-	"READONLY You can't write against a read only replica.":                                          refusalReadOnly,
-	"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.":               refusalNotMaster,
-	"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)":   refusalNotMaster,
-	"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.": refusalReadOnly,
-}
-
-// classifyRefusal returns the refusal that the error reply in frame stands for, or refusalNone.
-func classifyRefusal(frame []byte) nodeRefusal {
-	text, complete := bytes.CutSuffix(frame, []byte("\r\n"))
-	if !complete || len(text) == 0 || text[0] != '-' {
-		return refusalNone
-	}
-	// A refused EXEC has an additional prefix before the reason.
-	text = bytes.TrimPrefix(text[1:], []byte("EXECABORT Transaction discarded because of: "))
-	if refusal := refusalByMessage[string(text)]; refusal != refusalNone {
-		return refusal
-	}
-	addr, redirected := bytes.CutPrefix(text, []byte("REDIRECT "))
-	switch {
-	case string(text) == "NOREPLICAS Not enough good replicas to write.":
-		return refusalNoReplicas
-	case bytes.HasPrefix(text, []byte("LOADING ")) && bytes.HasSuffix(text, []byte(" is loading the dataset in memory")):
-		return refusalNotMaster
-	case bytes.HasPrefix(text, []byte("ERR WAIT cannot be used with replica instances.")), bytes.HasPrefix(text, []byte("ERR WAITAOF cannot be used with replica instances.")):
-		return refusalReadOnly // the rest of the text depends on the version
-	case redirected && bytes.IndexByte(addr, ':') > 0 && bytes.IndexByte(addr, ' ') < 0:
-		return refusalReadOnly // also sent for reads, if the client has enabled redirects and not sent READONLY
-	}
-	return refusalNone
-}
 
 // maxRefusals is how many times in a row a command is resent after the node says that it is not a
 // master, before the client gets that error. This takes about two seconds; a real demotion reaches
@@ -76,11 +32,11 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		s.pending.MarkForRetry()
 		return true
 	}
-	refusal := classifyRefusal(frame)
-	if refusal == refusalNone || refusal == refusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.commandTable.Load()) {
+	refusal := command.ClassifyRefusal(frame)
+	if refusal == command.RefusalNone || refusal == command.RefusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.commandTable.Load()) {
 		return false
 	}
-	if refusal == refusalNoReplicas && backend.master.tracker.View().Serving() {
+	if refusal == command.RefusalNoReplicas && backend.master.tracker.View().Serving() {
 		// From an established master this is an ordinary error. A new master may still be waiting
 		// for its replicas.
 		if !backend.masterChangedWithin(s.listener.maxWait(), l.now) || e.Has(inflight.Large) {

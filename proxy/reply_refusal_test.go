@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -82,8 +81,13 @@ func TestScriptErrorIsNotTreatedAsRefusal(t *testing.T) {
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr)
 	c := env.dial()
-	texts := append([]string{"READONLY says the script", "LOADING Redis is loading the dataset in memory", "REDIRECT 127.0.0.1:1",
-		"NOREPLICAS Not enough good replicas to write."}, slices.Sorted(maps.Keys(refusalByMessage))...)
+	texts := []string{"READONLY says the script", "LOADING Redis is loading the dataset in memory", "REDIRECT 127.0.0.1:1",
+		"NOREPLICAS Not enough good replicas to write.",
+		"ERR Transaction contains write commands but instance is now a read-only replica. EXEC aborted.",
+		"MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
+		"READONLY You can't write against a read only replica.",
+		"UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)",
+	}
 	env.doOnNode(node, "FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function(keys, args) redis.call('incr', 'n') return redis.error_reply(args[1]) end)")
 	for i, text := range texts {
 		body := "redis.call('incr', 'n') return redis.error_reply(ARGV[1])"
