@@ -10,6 +10,7 @@ import (
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/sentinel"
 )
 
@@ -85,8 +86,8 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 // dialResult is the result of runDial.
 type dialResult struct {
 	fd            int
-	id            uint64   // the node's id for the connection; 0 if unknown
-	tls           *tlsConn // nil without TLS
+	id            uint64      // the node's id for the connection; 0 if unknown
+	tls           *tlsio.Conn // nil without TLS
 	roleVerified  bool
 	loginRequired bool   // the node requires a login, and the connection has none
 	messages      []byte // messages for the client that arrived during or after the replay

@@ -16,6 +16,7 @@ import (
 	"holdfast/node"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/resp"
 )
 
@@ -81,10 +82,10 @@ func (p *Proxy) dialNode(ctx context.Context, addr string) (net.Conn, error) {
 
 // runHandshake performs the handshake with the node over c.
 func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) error {
-	t := &tlsConn{transport: tlsTransport{Conn: c}}
-	conn, err := p.nodes.NewConn(context.Background(), &t.transport, req.view.Master)
+	transport := &tlsio.Transport{Conn: c}
+	conn, err := p.nodes.NewConn(context.Background(), transport, req.view.Master)
 	switch {
-	case err != nil && t.transport.handshakeBytes == 0:
+	case err != nil && transport.Silent():
 		return p.classifySilentClose(req, err)
 	case err != nil:
 		return err
@@ -109,10 +110,11 @@ func (p *Proxy) runHandshake(req *dialRequest, c net.Conn, res *dialResult) erro
 	if res.messages = append(h.messages, h.Buffered()...); req.session == nil && len(res.messages) > 0 {
 		return errors.New("the node sent more replies than expected during the handshake") // the extra data would be mistaken for the reply to a client's command
 	}
-	if t.conn, _ = conn.Conn.(*tls.Conn); t.conn == nil {
+	encrypted, ok := conn.Conn.(*tls.Conn)
+	if !ok {
 		return nil
 	}
-	earlyData, err := t.detach()
+	t, earlyData, err := tlsio.Detach(encrypted)
 	if err != nil {
 		return fmt.Errorf("TLS: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // The lists below contain pointers to fields instead of names, so that they survive a rename.
@@ -34,7 +35,7 @@ func sentFields(s *session) []any {
 func handoverBlockingFields(s *session) map[any]func() {
 	abortPipeline := func() { s.in.abort.reply = inflight.ReplyHoldExpired }
 	return map[any]func(){
-		&s.tls:                     func() { s.tls = &tlsConn{} }, // prevents migration; in a reload the old process relays the connection
+		&s.tls:                     func() { s.tls = &tlsio.Conn{} }, // prevents migration; in a reload the old process relays the connection
 		&s.phase:                   func() { s.phase = phaseRetryWait },
 		&s.in.partial:              func() { s.in.partial = partialStreamed },
 		&s.in.abort.reply:          abortPipeline,

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // A TLS connection cannot leave the process that has its keys. When a TLS client is handed over,
@@ -20,7 +21,7 @@ import (
 // relay forwards between a TLS client and its session in a newer process. It is owned by one loop.
 type relay struct {
 	clientFD int // the client's socket
-	tls      *tlsConn
+	tls      *tlsio.Conn
 	pairFD   int // this process' end of the socket pair
 
 	toSession []byte // plaintext from the client, not yet written to pairFD
@@ -82,7 +83,7 @@ func (l *loop) startRelay(r *relay) {
 // closeRelay closes both the client's connection and the socket pair to its session.
 func (l *loop) closeRelay(r *relay) {
 	if len(r.toClient) == 0 {
-		r.tls.sendCloseNotify(r.clientFD)
+		r.tls.SendCloseNotify(r.clientFD)
 	}
 	l.closeAndUnregisterFD(r.clientFD)
 	l.closeAndUnregisterFD(r.pairFD)

@@ -292,9 +292,6 @@ const tcpUserTimeout = time.Minute
 // initUpstream configures and counts a new upstream.
 func (l *loop) initUpstream(u *upstream) {
 	sys.SetUserTimeout(u.fd, tcpUserTimeout)
-	if u.tls != nil {
-		l.ensureTLSBuffer()
-	}
 	u.backend.counters.add(statUpstreamsOpened, 1)
 	l.proxy.upstreams.Add(1)
 }

@@ -14,6 +14,7 @@ import (
 	"holdfast/loglimit"
 	"holdfast/proxy/internal/endpoint"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // listener accepts clients on one address.
@@ -200,7 +201,7 @@ func (lis *listener) exceededLimit(clients int64) (limit string) {
 		return "LimitNOFILE"
 	}
 	// Evicted clients keep their descriptors open until their goroutines run.
-	if p.fds.numOpen() <= b.shortLived && p.tlsLimits.inProgress.evictOne() {
+	if p.fds.numOpen() <= b.shortLived && p.tlsLimits.EvictOne() {
 		return ""
 	}
 	return limit
@@ -228,7 +229,7 @@ func (lis *listener) waitForFD(b fdBudget) bool {
 type acceptedConn struct {
 	fd          int
 	id          uint64          // set by assignToLoop
-	tls         *tlsConn        // nil without TLS
+	tls         *tlsio.Conn     // nil without TLS
 	earlyData   []byte          // input already read during the TLS handshake
 	proxiedPeer *netip.AddrPort // see session.proxiedPeer
 }

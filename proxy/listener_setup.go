@@ -2,11 +2,13 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 	"net/netip"
 	"time"
 
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // setUp does the steps of accepting a client that may block: it reads the PROXY header and runs the
@@ -41,8 +43,12 @@ func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.Addr
 	}
 	var err error
 	if lis.tls != nil {
-		if conn.tls, err = lis.tls.handshake(ctx, nc, peer); err == nil && lis.endpoint == nil {
-			conn.earlyData, err = conn.tls.detach()
+		var encrypted *tls.Conn
+		encrypted, err = lis.tls.Handshake(ctx, nc, peer)
+		if lis.endpoint != nil {
+			nc = encrypted
+		} else if err == nil {
+			conn.tls, conn.earlyData, err = tlsio.Detach(encrypted)
 		}
 		if err != nil {
 			if ctx.Err() == nil {
@@ -52,9 +58,6 @@ func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.Addr
 		}
 	}
 	if lis.endpoint != nil {
-		if conn.tls != nil {
-			nc = conn.tls.conn
-		}
 		lis.assignToEndpoint(nc, peer)
 		return true
 	}

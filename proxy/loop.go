@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/loglimit"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/sentinel"
 )
 
@@ -61,11 +62,11 @@ type loop struct {
 	fastAccepted int // commands accepted by acceptFastPath whose bytes commitFastPath has not stored yet
 	fastAnswered int // commands completed by completeFastPath that countFastPath has not counted yet
 
-	scanScheduled bool   // the next tick must scan the sessions
-	heldBytes     int    // bytes buffered for waiting sessions; limited by hold.max_bytes
-	tlsBuf        []byte // buffer for TLS records; nil until needed
-	retainedBytes int    // bytes of incomplete commands and of connection state
-	outputBytes   int    // bytes of replies buffered for clients
+	scanScheduled bool // the next tick must scan the sessions
+	heldBytes     int  // bytes buffered for waiting sessions; limited by hold.max_bytes
+	tlsBuf        tlsio.Buffer
+	retainedBytes int // bytes of incomplete commands and of connection state
+	outputBytes   int // bytes of replies buffered for clients
 	logLimit      loglimit.Limit
 	numSessions   int
 	numRelays     int

@@ -14,6 +14,7 @@ import (
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/sentinel"
 )
 
@@ -26,7 +27,7 @@ type Proxy struct {
 	loops     []*loop
 
 	nodes              node.Servers
-	tlsLimits          *tlsLimits
+	tlsLimits          *tlsio.Limits
 	hold               config.Hold
 	listenerHolds      []config.Hold // by listener index
 	reissueBlocking    bool          // failover.reissue_blocking
@@ -115,7 +116,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		log:                log,
 		createdAt:          time.Now(),
 		nodes:              group.Nodes(),
-		tlsLimits:          newTLSLimits(),
+		tlsLimits:          tlsio.NewLimits(),
 		hold:               cfg.Hold,
 		reissueBlocking:    cfg.Failover.ReissueBlocking,
 		releaseOnPromotion: cfg.Failover.Release == config.Promoted,
@@ -206,7 +207,7 @@ func (p *Proxy) Run(ctx context.Context) {
 			helpers.Go(func() { lis.endpoint.Run(watchCtx) })
 		}
 		if lis.tls != nil {
-			accepting.Go(func() { lis.tls.keys.Follow(handshakeCtx, p.log) })
+			accepting.Go(func() { lis.tls.Keys.Follow(handshakeCtx, p.log) })
 		}
 	}
 	<-ctx.Done()

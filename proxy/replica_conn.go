@@ -173,7 +173,7 @@ func (l *loop) flushReplicas() {
 // the View need not be checked.
 func (l *loop) writeReplica(r *replicaConn) {
 	u, at := r.upstream, 0
-	for !u.writeBlocked && (at < len(r.out) || len(u.unsentRecord) > 0) {
+	for !u.writeBlocked && (at < len(r.out) || u.tls.HasUnsent()) {
 		n, full, errno := l.writeTo(u, r.out[at:])
 		if errno != 0 && errno != syscall.EAGAIN {
 			l.onReplicaLost(r, errno.Error())

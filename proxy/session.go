@@ -9,6 +9,7 @@ import (
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/snapshot"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
@@ -18,7 +19,7 @@ type session struct {
 	backend     *backend
 	id          uint64 // the client's CLIENT ID
 	fd          int
-	tls         *tlsConn            // nil without TLS
+	tls         *tlsio.Conn         // nil without TLS
 	relayedBy   *snapshot.Endpoints // nil if fd is the client's own socket
 	proxiedPeer *netip.AddrPort     // the client's address from a PROXY header; nil without one
 
@@ -168,9 +169,8 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 		l.ensureAuthProbed(s) // check access as of now, even if the first command comes later
 	}
 	if conn.tls != nil {
-		l.ensureTLSBuffer()
 		s.countBytesIn(len(s.in.buf))
-		if s.in.mayHaveMore = conn.tls.readState != tlsOpen; s.in.mayHaveMore || len(s.in.buf) > 0 {
+		if s.in.mayHaveMore = conn.tls.Ended(); s.in.mayHaveMore || len(s.in.buf) > 0 {
 			l.scheduleRead(s)
 		}
 	}
@@ -189,7 +189,7 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 	l.detach(s)
 	l.dropPending(s)
 	if s.tls != nil && len(s.out.buf) == 0 {
-		s.tls.sendCloseNotify(s.fd)
+		s.tls.SendCloseNotify(s.fd)
 	}
 	l.unregisterSession(s)
 	l.closeAndUnregisterFD(s.fd)

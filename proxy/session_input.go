@@ -5,6 +5,7 @@ import (
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/resp"
 )
 
@@ -273,7 +274,7 @@ func (l *loop) readSize(s *session) int {
 	case !s.listener.shared || s.pin.reason != command.PinNone:
 		return len(l.buf) * 2 // the whole buffer
 	case s.tls != nil:
-		return sharedReadSize + maxTLSBuffered
+		return sharedReadSize + tlsio.MaxBuffered
 	}
 	return sharedReadSize
 }

@@ -7,6 +7,7 @@ import (
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/tlsio"
 )
 
 // sharedState is the additional state of an upstream that many sessions share. Each session keeps
@@ -145,9 +146,9 @@ func (sh *sharedState) removeMember(s *session) {
 // session, so that it is always known what was sent.
 func (l *loop) flushShared(u *upstream) {
 	sh := u.shared
-	for !u.writeBlocked && u.usable() && (len(sh.writers) > 0 || len(sh.orphanedBytes) > 0 || len(u.unsentRecord) > 0) {
+	for !u.writeBlocked && u.usable() && (len(sh.writers) > 0 || len(sh.orphanedBytes) > 0 || u.tls.HasUnsent()) {
 		n, ok := 0, true
-		if out := l.buildWriteBatch(u); len(out) > 0 || len(u.unsentRecord) > 0 {
+		if out := l.buildWriteBatch(u); len(out) > 0 || u.tls.HasUnsent() {
 			n, ok = l.submit(u, out)
 		}
 		if !ok {
@@ -161,7 +162,7 @@ func (l *loop) flushShared(u *upstream) {
 func (l *loop) buildWriteBatch(u *upstream) []byte {
 	capacity := cap(l.writeBuf)
 	if u.tls != nil {
-		capacity = maxTLSRecordSize
+		capacity = tlsio.MaxRecordSize
 	}
 	orphaned := u.shared.orphanedBytes
 	out := append(l.writeBuf[:0], orphaned[:min(len(orphaned), capacity)]...)

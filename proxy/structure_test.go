@@ -30,8 +30,9 @@ func parseSourceFiles(t *testing.T) map[string]*ast.File {
 // reads, and holdfast's own ack requests.
 func TestOnlySubmitWritesCommandsToNodes(t *testing.T) {
 	writers := map[string][]string{
-		"writeTo": {"sendAckRequest", "submit", "writeReplica"},
-		"Write":   {"admit", "encrypt", "sendCloseNotify", "write", "writeClient", "writeTo"}, // to clients, close_notify, and to an in-memory TLS buffer
+		"writeTo":     {"sendAckRequest", "submit", "writeReplica"},
+		"Write":       {"admit", "write", "writeClient", "writeTo"}, // all but writeTo write to clients
+		"WriteRecord": {"writeTo"},
 	}
 	callers := map[string][]string{}
 	for _, file := range parseSourceFiles(t) {

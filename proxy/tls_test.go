@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -71,8 +70,7 @@ func TestFailedHandshakesAreCounted(t *testing.T) {
 	}
 }
 
-// TestStalledHandshakeIsClosed checks that a client that sends nothing, or half a handshake, times
-// out and does not delay a drain.
+// TestStalledHandshakeIsClosed checks that a client that sends nothing does not delay a drain.
 func TestStalledHandshakeIsClosed(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
 	silent := dialPlaintext(t, env.addr)
@@ -82,27 +80,6 @@ func TestStalledHandshakeIsClosed(t *testing.T) {
 	if n := env.failedHandshakes(); n != 0 {
 		t.Errorf("%d handshake failures were counted during the drain, want 0", n)
 	}
-
-	acceptor, err := newTLSAcceptor(serverTLS(), newTLSLimits())
-	if err != nil {
-		t.Fatal(err)
-	}
-	acceptor.timeout = 50 * time.Millisecond
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	half := dialPlaintext(t, ln.Addr().String())
-	half.send("\x16\x03\x01\x02\x00\x01")
-	nc, err := ln.Accept()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := acceptor.handshake(t.Context(), nc, nc.RemoteAddr().(*net.TCPAddr).AddrPort()); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("partial handshake: err = %v, want a timeout", err)
-	}
-	half.expectClosed()
 }
 
 // TestClientCertificates checks that a listener with a client CA requires a certificate issued by
@@ -403,44 +380,6 @@ func (o *outputScanner) readUntil(want string) error {
 	return nil
 }
 
-// TestConcurrentHandshakesAreLimited checks that handshakes queue for CPU slots, and that stalled
-// handshakes occupy none.
-func TestConcurrentHandshakesAreLimited(t *testing.T) {
-	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
-	limiter := env.proxy.tlsLimits.cpu
-	for range limiter.maxActive + 2 { // these send a ClientHello and nothing more
-		c := dialPlaintext(t, env.addr)
-		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
-	}
-	var wg sync.WaitGroup
-	for range 100 {
-		wg.Go(func() {
-			if err := env.pingOverTLS(clientTLS()); err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	wg.Wait()
-	var tickets []*ticket
-	for range limiter.maxActive { // taking every slot proves that all were released; the next client then times out
-		tk, err := limiter.acquire(t.Context(), sourcePrefix("192.0.2.1:1"), nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		tickets = append(tickets, tk)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	c := dialPlaintext(t, env.addr)
-	if err := tls.Client(c.tcp(), clientTLS()).HandshakeContext(ctx); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("with no free slot: err = %v, want a timeout", err)
-	}
-	for _, tk := range tickets {
-		tk.release()
-	}
-	env.dial().doExpect(pong, "PING")
-}
-
 // firstWriteOnlyConn discards every write but the first.
 type firstWriteOnlyConn struct {
 	net.Conn
@@ -452,4 +391,49 @@ func (c *firstWriteOnlyConn) Write(b []byte) (int, error) {
 		return len(b), nil
 	}
 	return c.Conn.Write(b)
+}
+
+// TestClientHelloFloodDoesNotBlockOthers checks that connections that stall after a partial or
+// complete ClientHello lock out no other client, even if they outnumber limits.max_clients.
+func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
+	const maxClients = 100
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS, func(cfg *config.Config) {
+		plain := cfg.Listeners[0]
+		plain.TLS = config.ServerTLS{}
+		cfg.Listeners = append(cfg.Listeners, plain)
+		cfg.Limits.MaxClients = maxClients
+	})
+	for i := range 2 * maxClients {
+		c := dialPlaintext(t, env.addr)
+		if i%2 == 0 {
+			c.send("\x16\x03\x01\x02\x00\x01")
+			continue
+		}
+		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
+	}
+	if err := env.pingOverTLS(clientTLS()); err != nil {
+		t.Errorf("with TLS: %v", err)
+	}
+	c, err := net.Dial("tcp", env.proxy.Stats().Listeners[1].Address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	c.Write(command.Encode("PING"))
+	got := make([]byte, len(pong))
+	if _, err := c.Read(got); err != nil || string(got) != pong {
+		t.Errorf("without TLS: %q, %v", got, err)
+	}
+}
+
+// TestOversizedClientHelloIsRejected checks that a huge ClientHello is rejected before all of it is
+// buffered.
+func TestOversizedClientHelloIsRejected(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
+	c := dialPlaintext(t, env.addr)
+	c.send("\x16\x03\x01\x40\x00\x01\x00\xff\x00" + string(make([]byte, 16<<10-4))) // start of a 65280-byte ClientHello
+	for range 2 {
+		c.send("\x16\x03\x01\x40\x00" + string(make([]byte, 16<<10)))
+	}
+	eventually(t, "the handshake to fail", func() bool { return env.failedHandshakes() == 1 })
 }

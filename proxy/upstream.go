@@ -7,6 +7,7 @@ import (
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/tlsio"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -17,20 +18,19 @@ import (
 // the next View verifies the same server process, the upstream continues under that View; see
 // resumeIfSameProcess.
 type upstream struct {
-	session      *session     // its session; if shared, the session whose reply is being handled
-	shared       *sharedState // nil unless shared
-	replica      *replicaConn // nil unless it belongs to a replicaPool
-	control      *controlConn // nil unless it is a control connection
-	backend      *backend
-	fd           int
-	tls          *tlsConn // nil without TLS
-	view         *sentinel.View
-	id           uint64     // the connection's CLIENT ID on the node; 0 if unknown
-	scanner      resp.Reply // finds the end of the current reply
-	in           []byte     // the scanned start of a reply, buffered until the rest arrives
-	replacement  []byte     // sent to the client in place of the current reply
-	unsentRecord []byte     // the unwritten rest of a partially written TLS record
-	streamMode   streamMode // how the rest of the current reply is handled
+	session     *session     // its session; if shared, the session whose reply is being handled
+	shared      *sharedState // nil unless shared
+	replica     *replicaConn // nil unless it belongs to a replicaPool
+	control     *controlConn // nil unless it is a control connection
+	backend     *backend
+	fd          int
+	tls         *tlsio.Conn // nil without TLS
+	view        *sentinel.View
+	id          uint64     // the connection's CLIENT ID on the node; 0 if unknown
+	scanner     resp.Reply // finds the end of the current reply
+	in          []byte     // the scanned start of a reply, buffered until the rest arrives
+	replacement []byte     // sent to the client in place of the current reply
+	streamMode  streamMode // how the rest of the current reply is handled
 
 	state      upstreamState
 	closedAt   time.Time     // when the node closed it; see upstreamClosedByNode
@@ -153,11 +153,11 @@ func (l *loop) flush(s *session) {
 		l.enqueueWriter(s, u)
 		return
 	}
-	if u.writeBlocked || len(p.Unsent()) == 0 && len(u.unsentRecord) == 0 {
+	if u.writeBlocked || len(p.Unsent()) == 0 && !u.tls.HasUnsent() {
 		s.propagateEOF()
 		return
 	}
-	for !u.writeBlocked && (len(p.Unsent()) > 0 || len(u.unsentRecord) > 0) {
+	for !u.writeBlocked && (len(p.Unsent()) > 0 || u.tls.HasUnsent()) {
 		n, ok := l.submit(u, p.Unsent())
 		if !ok {
 			return
@@ -291,7 +291,7 @@ func (l *loop) readQueued() {
 // unacknowledged; see sys.ResetOnClose.
 func (l *loop) closeUpstream(u *upstream) {
 	u.endLease()
-	u.in, u.unsentRecord, u.tls = l.buffers.put(u.in), nil, nil
+	u.in, u.tls = l.buffers.put(u.in), nil
 	if allAnswered := u.shared == nil && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || sys.UnackedBytes(u.fd) > 0 {
 		sys.ResetOnClose(u.fd)
 	}
@@ -408,8 +408,8 @@ func (l *loop) startStreamedReply(u *upstream, partial []byte) []byte {
 // closeWrite closes the write side, which makes the node cancel any blocking command.
 func (u *upstream) closeWrite() {
 	u.writeShutdown = true
-	if u.tls != nil && len(u.unsentRecord) == 0 {
-		u.tls.sendCloseNotify(u.fd)
+	if u.tls != nil && !u.tls.HasUnsent() {
+		u.tls.SendCloseNotify(u.fd)
 	}
 	sys.ShutdownWrite(u.fd)
 }

@@ -1,4 +1,4 @@
-package proxy
+package tlsio
 
 import (
 	"context"

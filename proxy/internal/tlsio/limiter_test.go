@@ -1,17 +1,12 @@
-package proxy
+package tlsio
 
 import (
 	"context"
-	"crypto/tls"
-	"net"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"holdfast/config"
-	"holdfast/proxy/command"
 )
 
 // limiterFixture is a handshakeLimiter and its clients in a synctest bubble.
@@ -137,49 +132,4 @@ func TestLimiterAdmitsSourcesRoundRobin(t *testing.T) {
 		}
 		fx.addActive(-99)
 	})
-}
-
-// TestClientHelloFloodDoesNotBlockOthers checks that connections that stall after a partial or
-// complete ClientHello lock out no other client, even if they outnumber limits.max_clients.
-func TestClientHelloFloodDoesNotBlockOthers(t *testing.T) {
-	const maxClients = 100
-	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS, func(cfg *config.Config) {
-		plain := cfg.Listeners[0]
-		plain.TLS = config.ServerTLS{}
-		cfg.Listeners = append(cfg.Listeners, plain)
-		cfg.Limits.MaxClients = maxClients
-	})
-	for i := range 2 * maxClients {
-		c := dialPlaintext(t, env.addr)
-		if i%2 == 0 {
-			c.send("\x16\x03\x01\x02\x00\x01")
-			continue
-		}
-		go tls.Client(&firstWriteOnlyConn{Conn: c.tcp()}, clientTLS()).Handshake()
-	}
-	if err := env.pingOverTLS(clientTLS()); err != nil {
-		t.Errorf("with TLS: %v", err)
-	}
-	c, err := net.Dial("tcp", env.proxy.Stats().Listeners[1].Address)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	c.Write(command.Encode("PING"))
-	got := make([]byte, len(pong))
-	if _, err := c.Read(got); err != nil || string(got) != pong {
-		t.Errorf("without TLS: %q, %v", got, err)
-	}
-}
-
-// TestOversizedClientHelloIsRejected checks that a huge ClientHello is rejected before all of it is
-// buffered.
-func TestOversizedClientHelloIsRejected(t *testing.T) {
-	env := newTestEnv(t, startRedis(t).Addr, withListenerTLS)
-	c := dialPlaintext(t, env.addr)
-	c.send("\x16\x03\x01\x40\x00\x01\x00\xff\x00" + string(make([]byte, 16<<10-4))) // start of a 65280-byte ClientHello
-	for range 2 {
-		c.send("\x16\x03\x01\x40\x00" + string(make([]byte, 16<<10)))
-	}
-	eventually(t, "the handshake to fail", func() bool { return env.failedHandshakes() == 1 })
 }
