@@ -81,8 +81,8 @@ func (s *session) currentWriteClass() command.WriteClass {
 	case e.Kind == command.Exec:
 		return command.WriteCustom
 	case len(cmd) > 0:
-		return m.commandTable.Load().ClassifyWrite(cmd)
-	case e.WriteClass == command.WriteCustom && !e.AllowsCustomErrors(cmd, m.commandTable.Load()): // a large command from before a handover
+		return m.server.Table().ClassifyWrite(cmd)
+	case e.WriteClass == command.WriteCustom && !e.AllowsCustomErrors(cmd, m.server.Table()): // a large command from before a handover
 		return command.WritePlain
 	default:
 		return e.WriteClass
@@ -97,7 +97,7 @@ func (l *loop) limitLog(s *session) {
 	case s.listener.cfg.Acknowledge == config.AckMaster:
 		s.pending.DropSentBytes(nil)
 	default:
-		s.pending.DropSentBytes(s.backend.master.commandTable.Load())
+		s.pending.DropSentBytes(s.backend.master.server.Table())
 	}
 }
 

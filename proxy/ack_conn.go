@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/node"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
@@ -25,10 +26,7 @@ type controlConn struct {
 	hasReplied bool               // at least one request succeeded on this connection
 }
 
-var (
-	errRestarted         = errors.New("the master was restarted")
-	errControlConnBroken = errors.New("the master closed the control connection or sent an unexpected reply")
-)
+var errControlConnBroken = errors.New("the master closed the control connection or sent an unexpected reply")
 
 // sendAckRequest sends the current ack request, or dials a control connection for it. The request
 // contains no client command, so it bypasses submit. This lets writes from before a fence still be
@@ -39,11 +37,11 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}
-		l.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: replayPlan{login: acks.listener.redisLogin}})
+		l.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: connect.Plan{Login: acks.listener.redisLogin}})
 		return
 	}
 	publish := "SPUBLISH"
-	if !acks.backend.master.commandTable.Load().MayHave("spublish") {
+	if !acks.backend.master.server.Table().MayHave("spublish") {
 		publish = "PUBLISH"
 	}
 	request := resp.AppendRequest(l.buffers.appendTo(nil, nil), publish, ackChannel, "")
@@ -58,38 +56,18 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 
 var ackWaitTimeoutArg = strconv.FormatInt(ackWaitTimeout.Milliseconds(), 10)
 
-// loginAndCheckRunID is the handshake of a control connection. It checks the run id because a
-// restarted server may have lost earlier writes. If holdfast's user is not allowed to read the run
-// id, the View is trusted.
-func (h *handshake) loginAndCheckRunID(req *dialRequest) error {
-	if err := h.LoginAsHoldfast(req.login); err != nil {
-		return err
-	}
-	info := map[string]string{}
-	reply, err := h.Do("INFO", "server")
-	if err == nil {
-		_ = reply.Info(info) // a missing run id does not count as a restart
-	} else if !node.Refused(err) {
-		return err
-	}
-	if otherProcess(req.view, &sentinel.View{Master: req.view.Master, RunID: info["run_id"]}) {
-		return errRestarted
-	}
-	return nil
-}
-
 // onControlConnDialed registers a new control connection and sends the current request on it.
 func (l *loop) onControlConnDialed(cc *controlConn, res dialResult) {
 	acks := cc.tracker
 	if cc != acks.control { // the dial was cancelled because the master changed
 		if res.err == nil {
-			sys.Close(res.fd)
+			sys.Close(res.FD)
 		}
 		return
 	}
 	if res.err == nil {
-		cc.upstream = &upstream{control: cc, backend: acks.backend, fd: res.fd, tls: res.tls, view: cc.view}
-		_, res.err = l.registerFD(res.fd, nil, cc.upstream)
+		cc.upstream = &upstream{control: cc, backend: acks.backend, fd: res.FD, tls: res.TLS, view: cc.view}
+		_, res.err = l.registerFD(res.FD, nil, cc.upstream)
 		l.initUpstream(cc.upstream)
 	}
 	if res.err != nil {

@@ -15,6 +15,7 @@ import (
 	"holdfast/internal/redistest"
 	"holdfast/loglimit"
 	"holdfast/node"
+	"holdfast/proxy/internal/connect"
 	"holdfast/sentinel"
 )
 
@@ -131,10 +132,10 @@ func TestTLSDialErrorsAreDescriptiveAndStable(t *testing.T) {
 		{plain.Addr(), config.ClientTLS{}, true, "before any reply."}, // the tracker has already reached this node
 		{ln.Addr().String(), upstreamTLSForCA(t, expiredCA), false, "is valid from"},
 	} {
-		p := &Proxy{nodeTimeout: testTimeout, nodes: node.Servers{TLS: c.tlsConfig, Key: "redis.tls", Dial: new(net.Dialer).DialContext}}
+		spec := connect.Spec{Timeout: testTimeout, Server: new(connect.Server), View: &sentinel.View{Master: c.addr, Proven: c.verified},
+			Nodes: node.Servers{TLS: c.tlsConfig, Key: "redis.tls", Dial: new(net.Dialer).DialContext}}
 		attempt := func() string {
-			req := &dialRequest{ctx: t.Context(), view: &sentinel.View{Master: c.addr, Proven: c.verified}}
-			err := p.connect(req, &dialResult{fd: -1})
+			_, err := connect.Open(t.Context(), spec)
 			if err == nil {
 				t.Fatal("connect succeeded, want an error")
 			}

@@ -84,7 +84,7 @@ func isClientSubcommand(cmd []byte, name string) bool {
 func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) []byte {
 	s := u.session
 	if k == command.Hello {
-		oldValue, rewritten := replaceMapInt(frame, "id", s.id)
+		oldValue, rewritten := command.ReplaceMapInt(frame, "id", s.id)
 		u.id = oldValue
 		return rewritten
 	}
@@ -112,7 +112,7 @@ func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) 
 			return fmt.Appendf(nil, ":%d\r\n", s.clientRefs.redirectID)
 		}
 	case "trackinginfo":
-		if oldValue, rewritten := replaceMapInt(frame, "redirect", s.clientRefs.redirectID); oldValue > 0 && s.clientRefs.redirectID != 0 {
+		if oldValue, rewritten := command.ReplaceMapInt(frame, "redirect", s.clientRefs.redirectID); oldValue > 0 && s.clientRefs.redirectID != 0 {
 			return rewritten
 		}
 	case "kill":
@@ -124,18 +124,6 @@ func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) 
 		}
 	}
 	return nil
-}
-
-// replaceMapInt replaces the integer stored under key in a map reply with n, and returns the old
-// value. rewritten is nil if the key is missing or its value is negative.
-func replaceMapInt(frame []byte, key string, n uint64) (oldValue uint64, rewritten []byte) {
-	before, rest, found := bytes.Cut(frame, []byte("\r\n"+key+"\r\n:"))
-	digits, after, _ := bytes.Cut(rest, []byte("\r\n"))
-	oldValue, err := strconv.ParseUint(string(digits), 10, 64)
-	if !found || err != nil {
-		return 0, nil
-	}
-	return oldValue, fmt.Appendf(nil, "%s\r\n%s\r\n:%d\r\n%s", before, key, n, after)
 }
 
 // getNameReply returns the reply to CLIENT GETNAME.

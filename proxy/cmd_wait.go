@@ -39,7 +39,7 @@ func (l *loop) handleWait(s *session, frame []byte) (handled bool) {
 		l.enqueue(s, command.Wait, frame)
 		s.pending.Last().Flags |= inflight.WaitBarrier
 		return true
-	case !s.backend.master.commandTable.Load().MayHave("spublish"):
+	case !s.backend.master.server.Table().MayHave("spublish"):
 		l.enqueueInternal(s, cmdPing)
 	default:
 		l.enqueueInternal(s, cmdWaitBarrier)

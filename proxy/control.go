@@ -189,7 +189,7 @@ func (l *loop) unblockClients() {
 	for _, s := range blocked {
 		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.redisLogin)}
 		if target.login.Password == "" {
-			target.login = s.listener.newReplayPlan(s.state.Identity(), nil).login
+			target.login = s.listener.newReplayPlan(s.state.Identity(), nil).Login
 		}
 		if batches[target] == nil {
 			batches[target] = &unblockBatch{}

@@ -8,9 +8,9 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
-	"holdfast/proxy/internal/tlsio"
 	"holdfast/sentinel"
 )
 
@@ -26,15 +26,15 @@ const (
 // dialRequest describes an upstream to open. It contains copies of what the dialing goroutine
 // needs, because only the loop may access the session.
 type dialRequest struct {
-	session *session // set for an exclusive upstream; pool is set for a shared one
-	pool    *sharedPool
-	replica *replicaConn // nil for a connection to the master
-	control *controlConn // nil for a connection that carries client commands
-	backend *backend
-	view    *sentinel.View
-	ctx     context.Context // cancelled when the View is superseded
-	replayPlan
-	fallback     replayPlan // tried if the node refuses the first plan; has no steps if there is no fallback
+	session      *session // set for an exclusive upstream; pool is set for a shared one
+	pool         *sharedPool
+	replica      *replicaConn // nil for a connection to the master
+	control      *controlConn // nil for a connection that carries client commands
+	backend      *backend
+	view         *sentinel.View
+	ctx          context.Context // cancelled when the View is superseded
+	replayPlan   connect.Plan
+	fallback     connect.Plan // tried if the node refuses the first plan; has no steps if there is no fallback
 	proto        int
 	tunnel       bool               // only connect, without a handshake
 	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
@@ -52,46 +52,51 @@ func (req *dialRequest) stillWanted() bool {
 	return req.session.phase == phaseDialing && req.seq == req.session.wait.dialSeq
 }
 
-// replayPlan describes how to restore a client's state on a new connection.
-type replayPlan struct {
-	login          config.Login // empty for no login
-	isClientLogin  bool         // login contains the client's credentials, not holdfast's
-	allowCertLogin bool         // the client may use the permissions that the node grants to holdfast's TLS certificate
-	steps          []command.Step
-}
-
 // replayPlans returns the plans for restoring a client's state on a new connection. The primary
 // plan runs each command under the login that originally sent it. The fallback runs all commands
 // under the current login, in case an earlier login has since lost a permission.
-func (lis *listener) replayPlans(state *command.State) (primary, fallback replayPlan) {
+func (lis *listener) replayPlans(state *command.State) (primary, fallback connect.Plan) {
 	if state == nil {
-		return lis.newReplayPlan(nil, nil), replayPlan{}
+		return lis.newReplayPlan(nil, nil), connect.Plan{}
 	}
 	primary = lis.newReplayPlan(state.Identity(), state.Replay())
 	if firstIdentity, steps := state.ReplayByLogin(); steps != nil {
 		return lis.newReplayPlan(firstIdentity, steps), primary
 	}
-	return primary, replayPlan{}
+	return primary, connect.Plan{}
 }
 
 // newReplayPlan returns a plan that starts with the client's login, or with the listener's if the
 // client has none.
-func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.Step) replayPlan {
+func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.Step) connect.Plan {
 	if identity == nil {
-		return replayPlan{login: lis.upstreamLogin(), allowCertLogin: lis.cfg.Trust, steps: steps}
+		return connect.Plan{Login: lis.upstreamLogin(), AllowCertLogin: lis.cfg.Trust, Steps: steps}
 	}
-	return replayPlan{login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, isClientLogin: true, steps: steps}
+	return connect.Plan{Login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, IsClientLogin: true, Steps: steps}
+}
+
+// connectSpec translates a dial request for package connect.
+func (p *Proxy) connectSpec(req dialRequest) connect.Spec {
+	purpose := connect.Shared
+	switch {
+	case req.tunnel:
+		purpose = connect.Tunnel
+	case req.session != nil:
+		purpose = connect.Exclusive
+	case req.replica != nil:
+		purpose = connect.ReplicaReads
+	case req.control != nil:
+		purpose = connect.Control
+	}
+	m := req.backend.master
+	return connect.Spec{Purpose: purpose, Nodes: p.nodes, Timeout: p.nodeTimeout, View: req.view, Role: m.role, Tracker: m.tracker, Server: &m.server,
+		RESP3: req.proto == 3, Plan: req.replayPlan, Fallback: req.fallback}
 }
 
 // dialResult is the result of runDial.
 type dialResult struct {
-	fd            int
-	id            uint64      // the node's id for the connection; 0 if unknown
-	tls           *tlsio.Conn // nil without TLS
-	roleVerified  bool
-	loginRequired bool   // the node requires a login, and the connection has none
-	messages      []byte // messages for the client that arrived during or after the replay
-	err           error
+	connect.Conn
+	err error
 }
 
 // enqueueDial queues a dial. Connections that serve many clients are dialed first.
@@ -125,7 +130,7 @@ func (l *loop) startQueuedDials() {
 			l.tryAttach(req.session)
 		case !l.reserveFD(req):
 			l.activeDials++
-			l.post(func(l *loop) { l.onDialed(req, dialResult{fd: -1, err: errFDLimit}) })
+			l.post(func(l *loop) { l.onDialed(req, dialResult{Conn: connect.Conn{FD: -1}, err: errFDLimit}) })
 		default:
 			l.activeDials++
 			go l.runDial(req)
@@ -136,17 +141,10 @@ func (l *loop) startQueuedDials() {
 // runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
 // bounded by the dial and handshake timeouts.
 func (l *loop) runDial(req dialRequest) {
-	res := dialResult{fd: -1}
-	var replayErr *replayError
-	if res.err = l.proxy.connect(&req, &res); req.fallback.steps != nil && errors.As(res.err, &replayErr) {
-		req.replayPlan, res = req.fallback, dialResult{fd: -1}
-		res.err = l.proxy.connect(&req, &res)
-	}
-	if onUnreachable := l.proxy.nodes.OnUnreachable; onUnreachable != nil && req.ctx.Err() == nil && (node.IsConnClosed(res.err) || node.IsUnreachable(res.err)) {
-		onUnreachable(req.view.Master) // its host name may now resolve to a different address
-	}
-	if !l.post(func(l *loop) { l.onDialed(req, res) }) && res.fd >= 0 {
-		sys.Close(res.fd)
+	var res dialResult
+	res.Conn, res.err = connect.Open(req.ctx, l.proxy.connectSpec(req))
+	if !l.post(func(l *loop) { l.onDialed(req, res) }) && res.FD >= 0 {
+		sys.Close(res.FD)
 	}
 }
 
@@ -182,7 +180,7 @@ func (l *loop) finishPriorityDial(req dialRequest) {
 // specific to it. backend.nextDialAt keeps other sessions from retrying immediately.
 func (l *loop) onDialError(req dialRequest, err error) {
 	req.backend.counters.add(statAttachFailed, 1)
-	var replayErr *replayError
+	var replayErr *connect.ReplayError
 	if errors.As(err, &replayErr) {
 		l.onReplayError(req, replayErr)
 		return
@@ -196,13 +194,13 @@ func (l *loop) onDialError(req dialRequest, err error) {
 		l.retryWaiters(req.pool)
 		return
 	}
-	if req.session != nil && errors.Is(err, errRequeueLater) {
+	if req.session != nil && errors.Is(err, connect.ErrRequeueLater) {
 		req.session.wait.notBefore = l.now.Add(noReplicasRetryDelay)
 		return
 	}
-	var busy *busyError
+	var busy *connect.BusyError
 	if errors.As(err, &busy) {
-		req.backend.busyReply = busy.reply
+		req.backend.busyReply = busy.Reply
 		l.rejectWaitersAsBusy(req)
 		return
 	}
@@ -216,8 +214,8 @@ func (l *loop) onDialError(req dialRequest, err error) {
 	}
 	reason := node.StripAddrs(err).Error()
 	req.backend.lastDialError = reason
-	req.backend.master.setTrouble(l.log, req.view, reason, req.servesAnyClient() && !errors.Is(err, errTransient))
-	if errors.Is(err, errNodeFull) {
+	req.backend.master.setTrouble(l.log, req.view, reason, req.servesAnyClient() && !errors.Is(err, connect.ErrTransient))
+	if errors.Is(err, connect.ErrNodeFull) {
 		l.onNodeFull(req)
 		return
 	}
@@ -246,12 +244,12 @@ func (l *loop) rejectWaitersAsBusy(req dialRequest) {
 
 // onReplayError closes the clients whose login or state the node refused on a new upstream. A
 // client that only tried to select a database gets the node's error instead.
-func (l *loop) onReplayError(req dialRequest, replayErr *replayError) {
+func (l *loop) onReplayError(req dialRequest, replayErr *connect.ReplayError) {
 	closeClient := func(s *session) {
 		switch {
-		case replayErr.step == "login" && l.onLoginRevoked(s):
+		case replayErr.Step == "login" && l.onLoginRevoked(s):
 			return
-		case replayErr.step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
+		case replayErr.Step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
 			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
 			return
 		}
@@ -270,10 +268,10 @@ func (l *loop) onReplayError(req dialRequest, replayErr *replayError) {
 			continue
 		}
 		switch s.wait.pool = nil; {
-		case replayErr.step != "SELECT":
+		case replayErr.Step != "SELECT":
 			closeClient(s)
 		case s.membership.targetKey != nil && s.pending.Current().Kind == command.Select:
-			l.refuseSelect(s, replayErr.reply)
+			l.refuseSelect(s, replayErr.Reply)
 		default: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
 			s.membership.targetKey = nil
 			s.pinPermanently(command.PinLogin)

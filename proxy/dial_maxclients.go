@@ -1,36 +1,17 @@
 package proxy
 
 import (
-	"errors"
-	"fmt"
 	"time"
-
-	"holdfast/node"
 )
 
 // If exclusive upstreams use up a node's maxclients, the node refuses shared upstreams too. The
 // first shared upstream of a pool is more valuable than any exclusive one, so holdfast frees a slot
 // for it.
 
-// errNodeFull reports that a node refused a connection because of maxclients.
-var errNodeFull = errors.New("the node has reached its maxclients limit")
-
-// classifySilentClose interprets a new connection that the node closed without sending anything.
-// With TLS, a full node cannot send its error before the handshake. The node is assumed to be full
-// if it has accepted other connections under this View, which shows that it does support TLS.
-func (p *Proxy) classifySilentClose(req *dialRequest, err error) error {
-	if p.nodes.TLS.Enabled && node.IsConnClosed(err) && req.backend.master.serverInfo.hasResponded(req.view) {
-		return errNodeProbablyFull
-	}
-	return err
-}
-
-var errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps existing ones open; probably %w", errNodeFull)
-
 // slotReservationTime is how long a freed slot is reserved for a shared upstream.
 const slotReservationTime = time.Second
 
-// onNodeFull handles errNodeFull. A session that needs an exclusive upstream retries later. For a
+// onNodeFull handles connect.ErrNodeFull. A session that needs an exclusive upstream retries later. For a
 // shared upstream, a slot is freed.
 func (l *loop) onNodeFull(req dialRequest) {
 	l.scheduleScan()

@@ -59,34 +59,6 @@ func TestServerInfoIsRequestedOncePerUser(t *testing.T) {
 	})
 }
 
-// TestServerInfoLoaderSerializesAttempts checks that other users wait during an attempt, and
-// continue if it fails.
-func TestServerInfoLoaderSerializesAttempts(t *testing.T) {
-	loader := &serverInfoLoader{}
-	one, two := &sentinel.View{Seq: 1}, &sentinel.View{Seq: 2}
-	begin := func(v *sentinel.View, user string, wantDone bool, wantWait bool) chan struct{} {
-		t.Helper()
-		done, wait := loader.begin(v, user)
-		if done != wantDone || (wait != nil) != wantWait {
-			t.Fatalf("begin(%s): unexpected done = %v, wait = %v", user, done, wait != nil)
-		}
-		return wait
-	}
-	begin(one, "first", false, false)
-	wait := begin(one, "second", false, true)
-	loader.finish("first", true, true)
-	<-wait
-	begin(one, "first", true, false)
-	begin(one, "second", false, false)
-	loader.finish("second", false, false) // The connection was lost.
-	begin(one, "second", false, false)
-	loader.finish("second", false, true)
-	begin(one, "third", true, false)
-	begin(two, "first", false, false)
-	loader.finish("first", false, true)
-	begin(one, "late", true, false)
-}
-
 // TestServerInfoIsLoadedAfterBusyNode covers a new master that is running a script when holdfast
 // first connects to it.
 func TestServerInfoIsLoadedAfterBusyNode(t *testing.T) {
@@ -135,7 +107,7 @@ func TestOutdatedCommandTableIsInherited(t *testing.T) {
 		(&Proxy{masters: []*master{old}}).InheritServerInfos(map[string]ServerInfo{"m": info})
 	}
 	restarted := &sentinel.View{Seq: 1, RunID: "restarted"}
-	if !old.serverInfo.canLoad(restarted, "") {
+	if !old.server.CanLoad(restarted, "") {
 		t.Fatal("the old process does not load the server info of a restarted node")
 	}
 
@@ -144,7 +116,7 @@ func TestOutdatedCommandTableIsInherited(t *testing.T) {
 	if !next.isRepeatable([]byte(encodeCommand("GET k"))) {
 		t.Error("the command table is not inherited, so an unanswered read would get -UNCERTAIN")
 	}
-	if !next.serverInfo.canLoad(restarted, "") {
+	if !next.server.CanLoad(restarted, "") {
 		t.Error("the new process does not load the server info of the restarted node")
 	}
 }

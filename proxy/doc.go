@@ -34,7 +34,7 @@
 //
 // A failover starts at loop.onView in hold.go. upstream_recovery.go resends or fails the
 // commands of a lost upstream. hold_attach.go attaches each session to a new upstream, which
-// dial.go and dial_handshake.go open.
+// dial.go and package connect open.
 //
 // Most other files are grouped by prefix:
 //

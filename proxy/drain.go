@@ -128,7 +128,7 @@ func (l *loop) closeIfIdle(s *session) (closed bool) {
 func (s *session) isOnlyBlocking() bool {
 	u, p := s.upstream, s.pending
 	return u != nil && u.shared == nil && !u.writeShutdown && p != nil && p.Len() == 1 && p.CurrentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
-		s.backend.master.commandTable.Load().Reissue(p.CurrentCommand(), 0) != nil
+		s.backend.master.server.Table().Reissue(p.CurrentCommand(), 0) != nil
 }
 
 // isIdle reports whether the session has no pending reply, no partial command and no open

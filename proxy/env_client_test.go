@@ -30,7 +30,7 @@ func (env *testEnv) dial() *client {
 // dialTo connects to addr, which may be a proxy or a node.
 func dialTo(t testing.TB, addr string) *client {
 	t.Helper()
-	return &client{t: t, nc: connect(t, addr)}
+	return &client{t: t, nc: connectClient(t, addr)}
 }
 
 // dialPlaintext connects to addr without TLS.

@@ -175,9 +175,7 @@ func (p *Proxy) readopt(c Client, handoverRefused bool) error {
 func (p *Proxy) Scripts() map[string][]string {
 	all := map[string][]string{}
 	for _, m := range p.masters {
-		m.scripts.mu.Lock()
-		all[m.name] = slices.Clone(m.scripts.order)
-		m.scripts.mu.Unlock()
+		all[m.name] = m.server.Scripts.All()
 	}
 	return all
 }
@@ -186,7 +184,7 @@ func (p *Proxy) Scripts() map[string][]string {
 func (p *Proxy) InheritScripts(scripts map[string][]string) {
 	for _, m := range p.masters {
 		for _, body := range scripts[m.name] {
-			m.scripts.add([]byte(body))
+			m.server.Scripts.Add([]byte(body))
 		}
 	}
 }

@@ -95,7 +95,7 @@ func (l *loop) dialShared(s *session) {
 	}
 	k := pool.key
 	k.lane = laneDefault
-	if backend.master.commandTable.Load() != nil {
+	if backend.master.server.Table() != nil {
 		if u := backend.spares.find(k, sharedLabel); u != nil {
 			backend.spares.remove(u)
 			l.addToSharedPool(pool, u)
@@ -154,16 +154,16 @@ func (l *loop) onSharedDialed(req dialRequest, res dialResult) {
 		l.onDialError(req, res.err)
 		return
 	case req.view != backend.view || req.view != backend.master.tracker.View():
-		sys.Close(res.fd)
+		sys.Close(res.FD)
 		l.retryWaiters(pool)
 		return
 	}
-	u := &upstream{backend: backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified}
+	u := &upstream{backend: backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified}
 	switch {
 	case !l.registerUpstream(req, u):
 	case isAuthProbe:
-		l.completeAuthProbe(u, res.loginRequired)
-	case res.loginRequired:
+		l.completeAuthProbe(u, res.LoginRequired)
+	case res.LoginRequired:
 		l.closeUpstream(u)
 		l.requireLoginOfWaiters(pool)
 	default:
@@ -176,7 +176,7 @@ func (l *loop) addToSharedPool(pool *sharedPool, u *upstream) {
 	u.session, u.shared = nil, &sharedState{pool: pool}
 	pool.upstreams = append(pool.upstreams, u)
 	l.proxy.sharedUpstreams.Add(1)
-	if u.backend.master.commandTable.Load() == nil {
+	if u.backend.master.server.Table() == nil {
 		u.backend.usersWithoutTable[pool.key.user] = true
 	}
 	l.retryWaiters(pool)
@@ -219,8 +219,8 @@ func (l *loop) requireLoginOfWaiters(pool *sharedPool) {
 func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
 	s := req.session
 	if !req.stillWanted() {
-		if res.fd >= 0 {
-			sys.Close(res.fd)
+		if res.FD >= 0 {
+			sys.Close(res.FD)
 		}
 		return
 	}
@@ -229,12 +229,12 @@ func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
 	case res.err != nil:
 		l.onDialError(req, res.err)
 	case req.view != req.backend.master.tracker.View():
-		sys.Close(res.fd)
+		sys.Close(res.FD)
 		l.tryAttach(s)
 	case req.backend.master.hasReservedSlot(l.now):
-		sys.Close(res.fd) // leave the slot to a shared upstream
-	case res.loginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
-		sys.Close(res.fd)
+		sys.Close(res.FD) // leave the slot to a shared upstream
+	case res.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
+		sys.Close(res.FD)
 	default:
 		l.attachExclusive(req, res)
 	}
@@ -243,7 +243,7 @@ func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
 // attachExclusive attaches a session to the upstream that was dialed for it.
 func (l *loop) attachExclusive(req dialRequest, res dialResult) {
 	s := req.session
-	u := &upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
+	u := &upstream{backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
 	if !l.registerUpstream(req, u) {
 		return
 	}
@@ -253,13 +253,13 @@ func (l *loop) attachExclusive(req dialRequest, res dialResult) {
 		return
 	}
 	if s.isAnonymous() && !s.listener.tunnel {
-		s.setLoginRequired(res.loginRequired)
+		s.setLoginRequired(res.LoginRequired)
 	}
 	if s.state.TakeInvalidation() && !l.send(s, []byte(pushInvalidateAll)) {
 		return
 	}
-	if len(res.messages) > 0 {
-		l.handleReplies(u, append(l.buf[:0], res.messages...), 0)
+	if len(res.Messages) > 0 {
+		l.handleReplies(u, append(l.buf[:0], res.Messages...), 0)
 	}
 	if s.upstream == u {
 		l.flush(s)

@@ -41,7 +41,7 @@ func (s *session) hasReconnectPriority() bool {
 		return true
 	}
 	for first, cmd := range s.pending.All() {
-		return first.Kind == command.Plain && s.backend.master.commandTable.Load().Reissue(cmd, 0) != nil
+		return first.Kind == command.Plain && s.backend.master.server.Table().Reissue(cmd, 0) != nil
 	}
 	return false
 }

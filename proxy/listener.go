@@ -257,6 +257,9 @@ func (lis *listener) releaseClientSlot() {
 	lis.unassigned.Add(-1)
 }
 
+// usesCertLogin reports whether clients without a login act as the user of holdfast's certificate.
+func (lis *listener) usesCertLogin() bool { return lis.cfg.Trust && lis.redisLogin.Password == "" }
+
 // modeName returns the mode for the log and the statistics. A Sentinel endpoint has no mode of its
 // own, so its role is shown instead.
 func (lis *listener) modeName() string {

@@ -10,6 +10,7 @@ import (
 	"holdfast/internal/redistest"
 	"holdfast/internal/suite"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -99,19 +100,19 @@ func (env *testEnv) addSpares(v *sentinel.View) {
 
 func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 	req := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
-		replayPlan: replayPlan{login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, isClientLogin: k.isClientLogin}}
+		replayPlan: connect.Plan{Login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, IsClientLogin: k.isClientLogin}}
 	if k.db != 0 {
-		req.steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
+		req.replayPlan.Steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
-	var res dialResult
-	if err := env.proxy.connect(&req, &res); err != nil || res.loginRequired {
+	res, err := connect.Open(req.ctx, env.proxy.connectSpec(req))
+	if err != nil || res.LoginRequired {
 		if err == nil {
-			sys.Close(res.fd)
+			sys.Close(res.FD)
 		}
 		return // the master is down or requires a login
 	}
 	env.runOnLoop(l, func(l *loop) {
-		if u := (&upstream{backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: v, roleVerified: res.roleVerified, key: k}); l.registerUpstream(req, u) {
+		if u := (&upstream{backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: v, roleVerified: res.RoleVerified, key: k}); l.registerUpstream(req, u) {
 			l.putSpare(u)
 		}
 	})

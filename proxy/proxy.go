@@ -14,6 +14,7 @@ import (
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/tlsio"
 	"holdfast/sentinel"
 )
@@ -82,17 +83,14 @@ type viewSource interface {
 // master is the state that all loops share for one master name. Listeners with role: replica get a
 // separate master value, in which "the master" is the selected replica.
 type master struct {
-	name         string
-	index        int
-	tracker      viewSource
-	role         config.Role // the role that the node must have
-	commandTable atomic.Pointer[command.Table]
-	serverInfo   serverInfoLoader
-	scripts      scriptCache
-	cursors      cursorTable
-	maxBulk      atomic.Int64 // the node's proto-max-bulk-len in bytes; 0 if unknown
-	waiting      atomic.Int64 // clients waiting for an upstream
-	inFailover   atomic.Bool  // set by watchViews from the end of a serving View until no client is waiting
+	name       string
+	index      int
+	tracker    viewSource
+	role       config.Role // the role that the node must have
+	server     connect.Server
+	cursors    cursorTable
+	waiting    atomic.Int64 // clients waiting for an upstream
+	inFailover atomic.Bool  // set by watchViews from the end of a serving View until no client is waiting
 
 	slotReservedUntil atomic.Int64 // until this time (Unix nanoseconds), the next free slot on a node at maxclients is reserved for a shared upstream
 
@@ -103,7 +101,10 @@ type master struct {
 }
 
 // route looks up a command in the command table.
-func (m *master) route(cmd []byte) command.Route { return m.commandTable.Load().Lookup(cmd) }
+func (m *master) route(cmd []byte) command.Route { return m.server.Table().Lookup(cmd) }
+
+// acceptsRole reports whether a node with this role may serve m's clients.
+func (m *master) acceptsRole(role string) bool { return connect.HasRole(role, m.role) }
 
 // isNotReplicated reports whether a command is never propagated to replicas.
 func (m *master) isNotReplicated(cmd []byte) bool { return m.route(cmd).Local() }

@@ -127,12 +127,12 @@ func (l *loop) canUseReplica(s *session) bool {
 // they end. The batch is empty unless a replica can serve all of them. An incomplete command at the
 // end is ignored.
 func (l *loop) parseReadBatch(s *session, buf []byte) (batch readBatch, end int) {
-	table := s.backend.master.commandTable.Load()
+	table := s.backend.master.server.Table()
 	if table == nil {
 		return readBatch{}, 0
 	}
 	batch.allFast = true
-	req := resp.Request{MaxBulk: s.backend.master.maxBulk.Load()}
+	req := resp.Request{MaxBulk: s.backend.master.server.MaxBulk()}
 	for at := 0; at < len(buf) && batch.count < maxSharedInFlight; end = at {
 		n, done, err := req.Scan(buf[at:])
 		if err == nil && !done {
@@ -149,7 +149,7 @@ func (l *loop) parseReadBatch(s *session, buf []byte) (batch readBatch, end int)
 		}
 		// Route.Turns marks scripts and functions; Route.Roams marks what a replica can serve.
 		isFcall := r.Turns && !r.Roams && s.backend.fcalls.mayUseReplica(cmd, l.now)
-		if !r.Roams && !isFcall || r.Pin != command.PinNone || r.Kind.Stateful() || r.Kind == command.Script && !s.backend.master.scripts.has(cmd) {
+		if !r.Roams && !isFcall || r.Pin != command.PinNone || r.Kind.Stateful() || r.Kind == command.Script && !s.backend.master.server.Scripts.Has(cmd) {
 			return readBatch{}, 0
 		}
 		batch.allFast = batch.allFast && r.Fast
@@ -365,11 +365,11 @@ func (l *loop) dialReplica(s *session, r *replicaConn, k poolKey) {
 func (l *loop) onReplicaDialed(req dialRequest, res dialResult) {
 	r := req.replica
 	r.dialing = false
-	if res.err == nil && res.loginRequired {
-		sys.Close(res.fd)
+	if res.err == nil && res.LoginRequired {
+		sys.Close(res.FD)
 		res.err = errors.New("requires a login")
 	}
-	u := &upstream{replica: r, backend: req.backend, fd: res.fd, id: res.id, tls: res.tls, view: req.view, roleVerified: res.roleVerified}
+	u := &upstream{replica: r, backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified}
 	if res.err == nil {
 		if _, res.err = l.registerFD(u.fd, nil, u); res.err != nil {
 			l.closeAndUnregisterFD(u.fd)

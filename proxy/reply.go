@@ -24,7 +24,7 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 		switch p := s.pending; {
 		case p == nil || p.Current() == nil:
 		case p.HasRetries():
-			p.SkipReply(nil, s.backend.master.commandTable.Load(), s.state.InMulti())
+			p.SkipReply(nil, s.backend.master.server.Table(), s.state.InMulti())
 		case p.Current().Inspect && u.state != upstreamDead:
 			l.retryAfterRoleMismatch(u) // see inspectLargeReply
 		default:
@@ -95,7 +95,7 @@ func (l *loop) processSpecialReply(u *upstream, e *inflight.Entry, typ byte, fra
 		u.tainted = true // Redis closes the connection after this error
 	}
 	if p.HasRetries() {
-		p.SkipReply(frame, s.backend.master.commandTable.Load(), s.state.InMulti())
+		p.SkipReply(frame, s.backend.master.server.Table(), s.state.InMulti())
 		return false
 	}
 	if u.handleMissingReply(e, frame) {
@@ -147,7 +147,7 @@ func (l *loop) processSpecialReply(u *upstream, e *inflight.Entry, typ byte, fra
 		if typ != '-' {
 			u.applySuccess(e)
 		} else if e.Kind == command.Script {
-			s.backend.master.scripts.observe(p.CurrentCommand(), frame)
+			s.backend.master.server.Scripts.Observe(p.CurrentCommand(), frame)
 		}
 	}
 	if e.Kind != command.Client {
@@ -174,7 +174,7 @@ func (u *upstream) applySuccess(e *inflight.Entry) {
 		s.pinPermanently(e.Pin())
 	}
 	if e.Kind == command.Script {
-		s.backend.master.scripts.observe(s.pending.CurrentCommand(), nil)
+		s.backend.master.server.Scripts.Observe(s.pending.CurrentCommand(), nil)
 	}
 }
 
@@ -212,7 +212,7 @@ func (u *upstream) applyExec(typ byte, frame []byte) {
 	if reason := s.state.PinAfterExec(); !aborted && reason != command.PinNone {
 		s.pinPermanently(reason)
 	}
-	s.state.Execute(frame, s.backend.master.scripts.observe)
+	s.state.Execute(frame, s.backend.master.server.Scripts.Observe)
 }
 
 // beginExtraExecReplies handles an EXEC reply that will be followed by more elements than its
@@ -232,7 +232,7 @@ func (u *upstream) beginExtraExecReplies(e *inflight.Entry) (deliver bool) {
 func (s *session) processExtraExecReply(frame []byte) (deliver bool) {
 	e := s.pending.Current()
 	deliver = !e.HasArg() && s.out.replyMode == replyModeOn
-	s.state.ApplyResult(frame, s.backend.master.scripts.observe)
+	s.state.ApplyResult(frame, s.backend.master.server.Scripts.Observe)
 	switch {
 	case s.state.ExecInProgress():
 	case e.HasArg():
@@ -256,12 +256,12 @@ func (u *upstream) isStaleWriteReply(s *session, frame []byte) bool {
 	switch {
 	case e.Kind == command.Exec:
 		return frame[0] != '-' && !resp.IsNull(frame) && !s.state.AllQueued(m.isRepeatable)
-	case frame[0] == '-' && !e.AllowsCustomErrors(cmd, m.commandTable.Load()):
+	case frame[0] == '-' && !e.AllowsCustomErrors(cmd, m.server.Table()):
 		return false
 	case resp.IsNull(frame) && m.route(cmd).Blocks:
 		return false // a blocking command that timed out has not consumed anything
 	}
-	return !e.ChangesNothing(cmd, m.commandTable.Load())
+	return !e.ChangesNothing(cmd, m.server.Table())
 }
 
 // applyDiscardedReply handles the end of a large reply that was discarded, usually because of
@@ -342,7 +342,7 @@ func (u *upstream) applyRoleCheck(typ byte, frame []byte) {
 	u.roleVerified = true
 	u.session.pending.Pop()
 	if typ != '-' {
-		u.id, _ = replaceMapInt(frame, "id", 0)
+		u.id, _ = command.ReplaceMapInt(frame, "id", 0)
 		if role := node.Reply(frame).Role(); !u.backend.master.acceptsRole(role) {
 			u.rejectRole("reports role:" + role)
 		}

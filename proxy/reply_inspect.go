@@ -22,7 +22,7 @@ func (m *master) needsNoInspection(cmd []byte) bool {
 }
 
 // isRepeatable reports whether a command may run again on another node.
-func (m *master) isRepeatable(cmd []byte) bool { return m.commandTable.Load().Repeatable(cmd) }
+func (m *master) isRepeatable(cmd []byte) bool { return m.server.Table().Repeatable(cmd) }
 
 // needsInspection reports whether the reply to e, the current entry, must be inspected.
 func (s *session) needsInspection(e *inflight.Entry) bool {

@@ -33,7 +33,7 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		return true
 	}
 	refusal := command.ClassifyRefusal(frame)
-	if refusal == command.RefusalNone || refusal == command.RefusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.commandTable.Load()) {
+	if refusal == command.RefusalNone || refusal == command.RefusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.server.Table()) {
 		return false
 	}
 	if refusal == command.RefusalNoReplicas && backend.master.tracker.View().Serving() {

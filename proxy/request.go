@@ -16,7 +16,7 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 	if s.listener.readsReplicas && l.routeToReplica(s, buf) {
 		return
 	}
-	s.in.scanner.MaxBulk = s.backend.master.maxBulk.Load()
+	s.in.scanner.MaxBulk = s.backend.master.server.MaxBulk()
 	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in inflight.Queue.log yet
 	table := l.fastPathTable(s)
 	for at < len(buf) {
@@ -71,7 +71,7 @@ func (l *loop) fastPathTable(s *session) *command.Table {
 		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || u.shared.pool.pinWrites {
 		return nil
 	}
-	return s.backend.master.commandTable.Load()
+	return s.backend.master.server.Table()
 }
 
 // acceptFastPath accepts a plain command, or returns false if it needs the slow path.
@@ -207,7 +207,7 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 		}
 		l.enqueue(s, k, partial)
 		s.pending.MarkStreamed(r.Worded)
-		s.pending.Last().WriteClass = s.backend.master.commandTable.Load().ClassifyWrite(partial)
+		s.pending.Last().WriteClass = s.backend.master.server.Table().ClassifyWrite(partial)
 		s.in.recordIfBlocking(&r, s.stats.commands)
 		s.recordRouted(&r)
 		if r.Lasts {

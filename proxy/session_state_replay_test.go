@@ -85,10 +85,7 @@ func (c *client) sendAndDiscardReplies(requests string) {
 
 // cachedScripts returns the scripts that would be loaded on the next master.
 func (env *testEnv) cachedScripts() []string {
-	sc := &env.proxy.masters[0].scripts
-	sc.mu.Lock()
-	defer sc.mu.Unlock()
-	return slices.Clone(sc.order)
+	return env.proxy.masters[0].server.Scripts.All()
 }
 
 // TestScriptCacheIgnoresRefusedCommands checks that a refused script is not cached, and that a

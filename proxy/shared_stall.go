@@ -185,7 +185,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 		sh.reroutedAllAt = sh.lastProgressAt // no session joins a stalled upstream
 	}
 	for _, s := range sh.activeSessions(u) {
-		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.commandTable.Load()) {
+		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.server.Table()) {
 			continue
 		}
 		l.recoverAndDetach(s)

@@ -121,7 +121,7 @@ func clientStats(s *session, now time.Time) ClientStats {
 	}
 	c.Idle = max(c.Idle, 0)
 	if s.pending != nil {
-		c.Command = commandDisplayName(s.backend.master.commandTable.Load(), s.pending.FirstClientCommand())
+		c.Command = commandDisplayName(s.backend.master.server.Table(), s.pending.FirstClientCommand())
 	}
 	return c
 }

@@ -107,7 +107,7 @@ func TestMisbehavingClientsOnAllListeners(t *testing.T) {
 		for range 2 {
 			clients.Go(func() {
 				for runCtx.Err() == nil {
-					runMisbehavingClient(t, connect(t, lis.Address))
+					runMisbehavingClient(t, connectClient(t, lis.Address))
 				}
 			})
 		}

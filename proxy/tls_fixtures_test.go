@@ -78,8 +78,8 @@ type conn struct {
 	tcp *net.TCPConn
 }
 
-// connect dials addr, with TLS if that address uses it.
-func connect(t testing.TB, addr string) *conn {
+// connectClient dials addr, with TLS if that address uses it.
+func connectClient(t testing.TB, addr string) *conn {
 	t.Helper()
 	c := dialPlaintext(t, addr).nc
 	if _, ok := tlsListenerAddrs.Load(addr); ok || tlsEverywhere {

@@ -399,7 +399,7 @@ const commandSeqTimeout = 5 * time.Second
 // connection.
 func (seq *commandSeq) runAgainst(t *testing.T, addr string) (string, error) {
 	t.Helper()
-	nc := connect(t, addr)
+	nc := connectClient(t, addr)
 	sent := make(chan error, 1)
 	go seq.sendInChunks(nc, sent)
 	nc.SetDeadline(time.Now().Add(commandSeqTimeout))

@@ -124,7 +124,7 @@ func (l *loop) rebuildPending(s *session) {
 	m, rebuilt := s.backend.master, l.buffers.getPending()
 	result := s.pending.Recover(rebuilt, inflight.Loss{
 		Evidence: inflight.Evidence{
-			Table: m.commandTable.Load(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
+			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
 			Exhausted: s.wait.attempts > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),

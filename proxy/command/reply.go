@@ -2,6 +2,8 @@ package command
 
 import (
 	"bytes"
+	"fmt"
+	"strconv"
 
 	"holdfast/resp"
 )
@@ -64,4 +66,16 @@ func IsMessageFrame(reply []byte) bool {
 	}
 	kind, _ := resp.FirstTwo(reply)
 	return !bytes.HasSuffix(kind, []byte("subscribe"))
+}
+
+// ReplaceMapInt replaces the integer stored under key in a map reply with n, and returns the old
+// value. rewritten is nil if the key is missing or its value is negative.
+func ReplaceMapInt(frame []byte, key string, n uint64) (oldValue uint64, rewritten []byte) {
+	before, rest, found := bytes.Cut(frame, []byte("\r\n"+key+"\r\n:"))
+	digits, after, _ := bytes.Cut(rest, []byte("\r\n"))
+	oldValue, err := strconv.ParseUint(string(digits), 10, 64)
+	if !found || err != nil {
+		return 0, nil
+	}
+	return oldValue, fmt.Appendf(nil, "%s\r\n%s\r\n:%d\r\n%s", before, key, n, after)
 }

@@ -1,4 +1,4 @@
-package proxy
+package connect
 
 import (
 	"crypto/tls"
@@ -28,9 +28,6 @@ func clientCertificate(t config.ClientTLS) *tls.Certificate {
 	}
 	return t.Keys().Current().Certificate
 }
-
-// usesCertLogin reports whether clients without a login act as the user of holdfast's certificate.
-func (lis *listener) usesCertLogin() bool { return lis.cfg.Trust && lis.redisLogin.Password == "" }
 
 // helloAsDefault is like Login without a password, but ensures that the connection ends up as the
 // default user, or not logged in if that user requires a password.

@@ -1,7 +1,8 @@
-package proxy
+package connect
 
 import (
 	"bytes"
+	"slices"
 	"strconv"
 	"sync"
 
@@ -9,11 +10,11 @@ import (
 	"holdfast/resp"
 )
 
-// scriptCache remembers the scripts that clients have sent to a master. Since Redis 7, scripts are
+// ScriptCache remembers the scripts that clients have sent to a master. Since Redis 7, scripts are
 // not replicated, so a new master would reply NOSCRIPT to an EVALSHA that worked a moment earlier.
 // The cached scripts are loaded on it before the first client is attached. All loops share the
 // cache, but only EVAL and SCRIPT LOAD access it.
-type scriptCache struct {
+type ScriptCache struct {
 	mu    sync.Mutex
 	known map[string]struct{}
 	order []string // oldest first
@@ -26,9 +27,9 @@ const (
 	maxScriptBytes = 4 << 20
 )
 
-// observe caches the script of an EVAL or SCRIPT LOAD, and clears the cache on SCRIPT FLUSH. reply
+// Observe caches the script of an EVAL or SCRIPT LOAD, and clears the cache on SCRIPT FLUSH. reply
 // is the server's reply, or nil if it is known not to be an error.
-func (sc *scriptCache) observe(cmd, reply []byte) {
+func (sc *ScriptCache) Observe(cmd, reply []byte) {
 	var argBuf [8][]byte
 	args := resp.Args(argBuf[:0], cmd)
 	failed := len(reply) > 0 && reply[0] == '-'
@@ -48,7 +49,7 @@ func (sc *scriptCache) observe(cmd, reply []byte) {
 		sc.mu.Unlock()
 	}
 	if len(body) > 0 && len(body) <= maxScriptBytes {
-		sc.add(body)
+		sc.Add(body)
 	}
 }
 
@@ -62,8 +63,8 @@ func mayHaveRun(args [][]byte, reply []byte) bool {
 	return err == nil && numKeys >= 0 && numKeys <= len(args)-3
 }
 
-// has reports whether the master is known to have the script of an EVAL command.
-func (sc *scriptCache) has(cmd []byte) bool {
+// Has reports whether the master is known to have the script of an EVAL command.
+func (sc *ScriptCache) Has(cmd []byte) bool {
 	_, body := resp.FirstTwo(cmd)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
@@ -71,7 +72,15 @@ func (sc *scriptCache) has(cmd []byte) bool {
 	return ok
 }
 
-func (sc *scriptCache) add(body []byte) {
+// All returns the cached scripts, oldest first.
+func (sc *ScriptCache) All() []string {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return slices.Clone(sc.order)
+}
+
+// Add caches a script.
+func (sc *ScriptCache) Add(body []byte) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	if _, ok := sc.known[string(body)]; ok {
@@ -92,7 +101,7 @@ func (sc *scriptCache) add(body []byte) {
 }
 
 // loadStep returns the commands that load all cached scripts. The reply to each is a hash.
-func (sc *scriptCache) loadStep() command.Step {
+func (sc *ScriptCache) loadStep() command.Step {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	step := command.Step{Soft: true, What: "SCRIPT LOAD", Replies: len(sc.order)}

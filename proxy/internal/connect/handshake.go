@@ -1,0 +1,207 @@
+package connect
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast/config"
+	"holdfast/node"
+	"holdfast/proxy/command"
+	"holdfast/resp"
+)
+
+// login logs in and checks the node's role.
+func (h *handshake) login() error {
+	if h.Purpose == Control {
+		return h.loginAndCheckRunID()
+	}
+	var options []string
+	if h.Purpose == ReplicaReads { // other upstreams are named when they get their first client
+		options = []string{"SETNAME", "holdfast"}
+	}
+	var err error
+	anonymous := !h.Plan.IsClientLogin && h.Plan.Login.Password == ""
+	switch {
+	case h.Plan.IsClientLogin:
+		err = h.LoginAs(h.Plan.Login.Username, h.Plan.Login.Password, h.RESP3, options...)
+	case anonymous && !h.Plan.AllowCertLogin && h.certificate != nil:
+		err = h.helloAsDefault(h.RESP3, options)
+	default:
+		err = h.Login(h.Plan.Login, h.RESP3, options...)
+	}
+	var refusal node.Refusal
+	switch {
+	case anonymous && h.Plan.AllowCertLogin && isErrorReply(err, "NOAUTH"):
+		return errCertLoginNotGranted
+	case anonymous && isErrorReply(err, "NOAUTH"):
+		// The client will log in itself. If the View has not verified the role, it is checked after
+		// that login.
+		h.result.RoleVerified, h.result.LoginRequired = h.View.Proven, true
+		return nil
+	case errors.As(err, &refusal):
+		return h.classifyLoginError("-" + string(refusal))
+	case err != nil:
+		return err
+	case h.Greeting == nil:
+		return h.queryRole()
+	}
+	h.result.RoleVerified = true
+	h.result.ID, _ = command.ReplaceMapInt(h.Greeting, "id", 0)
+	return h.checkRole(h.Greeting.Role())
+}
+
+// HasRole reports whether a node that reports this role has the wanted one.
+func HasRole(role string, want config.Role) bool {
+	return (role == "master") == (want == config.RoleMaster)
+}
+
+// checkRole returns an error if role is wrong for the requested connection. While no master is
+// serving, reads may still go to a replica that has been promoted.
+func (h *handshake) checkRole(role string) error {
+	if role == "" || h.Purpose != ReplicaReads && HasRole(role, h.Role) || h.Purpose == ReplicaReads && (role != "master" || !h.Tracker.View().Serving()) {
+		return nil
+	}
+	return errors.New("reports role:" + role)
+}
+
+// queryRole checks the role of a server that does not support HELLO.
+func (h *handshake) queryRole() error {
+	reply, err := h.Do("ROLE")
+	if node.Refused(err) {
+		h.result.RoleVerified = h.View.Proven
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	h.result.RoleVerified = true
+	role, _ := resp.FirstTwo(reply)
+	return h.checkRole(string(role))
+}
+
+// checkReplica returns an error if the connection is to a replica that must not be read from. It
+// may have restarted without its data since it was last probed. conn is nil if holdfast cannot
+// query the new connection itself, because it is a tunnel or is not logged in yet.
+func (h *handshake) checkReplica(ctx context.Context, conn *node.Conn) error {
+	if h.Purpose != ReplicaReads && h.Role != config.RoleReplica {
+		return nil
+	}
+	var info map[string]string
+	if conn != nil {
+		replies, err := conn.Pipeline([]string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "server"})
+		if err != nil {
+			return err
+		}
+		info = map[string]string{}
+		if replies[0].Info(info) != nil || replies[1].Info(info) != nil || replies[2].Info(info) != nil {
+			info = nil // the client's user may lack +info
+		}
+	}
+	if err := h.Tracker.CheckReplica(ctx, h.View.Master, info); err != nil {
+		return fmt.Errorf("the replica %w (%w)", err, ErrTransient)
+	}
+	return nil
+}
+
+// loginAndCheckRunID is the handshake of a control connection. It checks the run id because a
+// restarted server may have lost earlier writes. If holdfast's user is not allowed to read the run
+// id, the View is trusted.
+func (h *handshake) loginAndCheckRunID() error {
+	if err := h.LoginAsHoldfast(h.Plan.Login); err != nil {
+		return err
+	}
+	info := map[string]string{}
+	reply, err := h.Do("INFO", "server")
+	if err == nil {
+		_ = reply.Info(info) // a missing run id does not count as a restart
+	} else if !node.Refused(err) {
+		return err
+	}
+	if id := info["run_id"]; id != "" && h.View.RunID != "" && id != h.View.RunID {
+		return errRestarted
+	}
+	return nil
+}
+
+// classifyLoginError distinguishes between a refusal of the client's login, a refusal of holdfast's
+// login, and a node that is not ready.
+func (h *handshake) classifyLoginError(reply string) error {
+	denied := strings.HasPrefix(reply, "-WRONGPASS") || strings.HasPrefix(reply, "-NOPERM")
+	switch {
+	case strings.HasPrefix(reply, "-ERR max number of clients"):
+		return ErrNodeFull
+	case denied && h.Plan.IsClientLogin:
+		return &ReplayError{"login", reply}
+	case denied:
+		return fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", h.Plan.Login.Username, reply)
+	}
+	return fmt.Errorf("login refused: %s", reply)
+}
+
+// replay restores the client's state on the new connection.
+func (h *handshake) replay(steps []command.Step) error {
+	if at := slices.IndexFunc(steps, func(st command.Step) bool { return st.Alone }); at >= 0 && len(steps) > 1 {
+		for _, part := range [][]command.Step{steps[:at], steps[at : at+1], steps[at+1:]} {
+			if err := h.replay(part); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	var out []byte
+	for _, st := range steps {
+		out = append(out, st.Cmd...)
+	}
+	if len(out) == 0 {
+		return nil
+	}
+	if err := h.SendRaw(out); err != nil {
+		return err
+	}
+	for _, st := range steps {
+		for i := 0; i < st.Replies; {
+			reply, err := h.Next()
+			if err != nil {
+				return err
+			}
+			if command.IsMessageFrame(reply) {
+				h.result.Messages = append(h.result.Messages, reply...)
+				continue
+			}
+			i++
+			if st.What == "login" {
+				reply = reply.Redacted("AUTH")
+			}
+			line, _, _ := bytes.Cut(reply, []byte("\r\n"))
+			switch {
+			case st.Soft && command.ClassifyRefusal(reply) != command.RefusalNone:
+				return fmt.Errorf("%s refused: %s (%w)", st.What, line, ErrRequeueLater)
+			case bytes.HasPrefix(reply, []byte("-BUSY ")): // also for a soft step, whose state would be lost
+				return &BusyError{string(line)}
+			case reply[0] != '-' || st.Soft:
+			case isTransientError(reply):
+				return fmt.Errorf("%s refused: %s (%w)", st.What, line, ErrTransient)
+			case bytes.HasPrefix(reply, []byte("-NOAUTH")):
+				return &ReplayError{"login", string(line)}
+			default:
+				return &ReplayError{st.What, string(line)}
+			}
+		}
+	}
+	return nil
+}
+
+// isTransientError reports whether an error reply is temporary, for example because the node is
+// loading its data.
+func isTransientError(reply []byte) bool {
+	for _, prefix := range []string{"-LOADING ", "-MASTERDOWN ", "-TRYAGAIN ", "-OOM "} {
+		if bytes.HasPrefix(reply, []byte(prefix)) {
+			return true
+		}
+	}
+	return false
+}

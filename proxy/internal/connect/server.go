@@ -1,0 +1,212 @@
+package connect
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast/proxy/command"
+	"holdfast/resp"
+	"holdfast/sentinel"
+)
+
+// Server is what all loops know about the node that serves one master name. The zero value is ready
+// to use, and it is safe for concurrent use.
+type Server struct {
+	Scripts ScriptCache
+	table   atomic.Pointer[command.Table]
+	maxBulk atomic.Int64
+	loader  infoLoader
+}
+
+// Table returns the node's command table, or nil if none has been loaded.
+func (s *Server) Table() *command.Table { return s.table.Load() }
+
+// MaxBulk returns the node's proto-max-bulk-len in bytes, or 0 if it is unknown.
+func (s *Server) MaxBulk() int64 { return s.maxBulk.Load() }
+
+// infoLoader fetches the node's command table and argument size limit, and loads the cached
+// scripts into it. This happens once per View, on the first connection whose user has the
+// permissions, before any client command is sent. Without a command table, every command is treated
+// as a write.
+type infoLoader struct {
+	mu          sync.Mutex // not locked while waiting for the node
+	view        *sentinel.View
+	done        bool            // loading succeeded for view
+	deniedUsers map[string]bool // users that lack the permissions
+	attempt     chan struct{}   // closed when the current attempt finishes; nil if there is none
+
+	commands []byte // the node's reply to COMMAND
+}
+
+// ServerInfo is the information that a node reported about itself. It is passed to the new process
+// in a handover. Otherwise the first clients there would wait for it to be fetched again, each on
+// its own connection.
+type ServerInfo struct {
+	RunID    string `json:"RunID"`
+	Commands []byte `json:"Commands"` // the reply to COMMAND
+	MaxBulk  int64  `json:"MaxBulk"`
+}
+
+// Info returns what is to be passed to a new process, or false if nothing has been loaded.
+func (s *Server) Info() (ServerInfo, bool) {
+	s.loader.mu.Lock()
+	defer s.loader.mu.Unlock()
+	if s.loader.done {
+		return ServerInfo{s.loader.view.RunID, s.loader.commands, s.MaxBulk()}, true
+	}
+	// Without a run ID, the new process uses the table only until its first handshake.
+	return ServerInfo{"", s.loader.commands, s.MaxBulk()}, len(s.loader.commands) > 0
+}
+
+// Inherit takes over the Info of the old process. It must be called before any other use of s.
+func (s *Server) Inherit(info ServerInfo) {
+	s.loader.view, s.loader.done, s.loader.commands = &sentinel.View{RunID: info.RunID}, true, info.Commands
+	s.maxBulk.Store(info.MaxBulk)
+	s.table.Store(command.ParseTable(info.Commands))
+}
+
+// errServerInfoTimeout reports that a connection timed out waiting for another one to load the
+// server info.
+var errServerInfoTimeout = errors.New("timed out waiting for the node's reply to COMMAND")
+
+// errServerInfoBusy reports that the node is running a script, so a later handshake must try again.
+var errServerInfoBusy = errors.New("the node is busy")
+
+// ensureServerInfo is called during each handshake with a master. The first connection loads the
+// server info. The others wait for it, and then restart their timeout.
+func (h *handshake) ensureServerInfo(ctx context.Context) error {
+	user, timeout := h.Plan.Login.Username, h.Timeout+handshakeTimeout
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	for {
+		done, attempt := h.Server.loader.begin(h.View, user)
+		switch {
+		case done:
+			return nil
+		case attempt == nil:
+			denied, err := h.fetchServerInfo()
+			h.Server.loader.finish(user, denied, err == nil)
+			if err == errServerInfoBusy {
+				return nil // the client may want to send SCRIPT KILL
+			}
+			return err
+		}
+		select {
+		case <-attempt:
+		case <-timer.C:
+			return errServerInfoTimeout
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		h.SetDeadline(time.Now().Add(timeout))
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// begin reports whether there is nothing left to load for this user. Otherwise it returns the
+// attempt to wait for, or nil if the caller must load the server info and call finish.
+func (sl *infoLoader) begin(v *sentinel.View, user string) (done bool, attempt chan struct{}) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	if !sl.canLoadLocked(v, user) {
+		return true, nil
+	}
+	if sl.attempt != nil {
+		return false, sl.attempt
+	}
+	sl.attempt = make(chan struct{})
+	return false, nil
+}
+
+// CanLoad reports whether a handshake as this user would load the server info, or wait for it.
+func (s *Server) CanLoad(v *sentinel.View, user string) bool {
+	s.loader.mu.Lock()
+	defer s.loader.mu.Unlock()
+	return s.loader.canLoadLocked(v, user)
+}
+
+func (sl *infoLoader) canLoadLocked(v *sentinel.View, user string) bool {
+	if sl.view == nil || v.Seq > sl.view.Seq {
+		sameRunID := sl.view != nil && sl.done && sl.view.RunID == v.RunID && v.RunID != ""
+		sl.view, sl.done, sl.deniedUsers = v, sameRunID, map[string]bool{}
+	}
+	return v == sl.view && !sl.done && !sl.deniedUsers[user]
+}
+
+// hasResponded reports whether the node has replied under this View.
+func (sl *infoLoader) hasResponded(v *sentinel.View) bool {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	return sl.view == v && (sl.done || len(sl.deniedUsers) > 0)
+}
+
+// finish records the result of an attempt.
+func (sl *infoLoader) finish(user string, denied, replied bool) {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	close(sl.attempt)
+	sl.attempt = nil
+	if denied {
+		sl.deniedUsers[user] = true
+	}
+	sl.done = sl.done || replied && !denied
+}
+
+// fetchServerInfo queries the node and loads the scripts. denied reports whether the user lacks
+// permission for COMMAND or for loading scripts.
+func (h *handshake) fetchServerInfo() (denied bool, err error) {
+	scripts := h.Server.Scripts.loadStep()
+	request := append(command.Encode("COMMAND"), command.Encode("CONFIG", "GET", "proto-max-bulk-len")...)
+	if err := h.SendRaw(append(request, scripts.Cmd...)); err != nil {
+		return false, err
+	}
+	commands, err := h.Next()
+	if err != nil {
+		return false, err
+	}
+	configReply, err := h.Next()
+	if err != nil {
+		return false, err
+	}
+	busy := bytes.HasPrefix(commands, []byte("-BUSY ")) || bytes.HasPrefix(configReply, []byte("-BUSY "))
+	for range scripts.Replies {
+		reply, err := h.Next()
+		if err != nil {
+			return false, err
+		}
+		denied = denied || bytes.HasPrefix(reply, []byte("-NOPERM"))
+		busy = busy || bytes.HasPrefix(reply, []byte("-BUSY "))
+	}
+	if busy {
+		return false, errServerInfoBusy
+	}
+	if configReply[0] != '-' {
+		_, value := resp.FirstTwo(configReply)
+		h.Server.maxBulk.Store(parseMaxBulkLen(value))
+	}
+	if commands[0] == '-' {
+		return true, nil
+	}
+	h.Server.table.Store(command.ParseTable(commands))
+	h.Server.loader.mu.Lock()
+	h.Server.loader.commands = bytes.Clone(commands)
+	h.Server.loader.mu.Unlock()
+	return denied, nil
+}
+
+// parseMaxBulkLen parses the value of proto-max-bulk-len. It returns 0 for a value that Redis would
+// not accept.
+func parseMaxBulkLen(value []byte) int64 {
+	n, err := strconv.ParseInt(string(value), 10, 64)
+	if err != nil || n < 1<<20 {
+		return 0
+	}
+	return min(n, 1<<50) // far above real values, and low enough that sums cannot overflow
+}
