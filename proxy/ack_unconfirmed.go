@@ -117,7 +117,7 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 	switch {
 	case truncated:
 		l.closeSession(s, closePartialReply)
-	case allReleased && s.closure.closing && len(s.out.buf) == 0:
+	case s.closure.closing && !s.has(bufferedOutput):
 		l.closeSession(s, s.closure.reason)
 	}
 	return allReleased || truncated

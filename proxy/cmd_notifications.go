@@ -140,7 +140,7 @@ func (l *loop) notifyFailover(s *session) (notified bool) {
 	if s.out.notificationPending = false; notice == nil || s.closure.closing || s.state.Notified() == command.EndpointUnasked || notice.appliesTo(s) == s.out.failoverNotified {
 		return false
 	}
-	if s.out.notificationPending = s.pending.BlocksPipeline() || s.midReply() || s.readPos.batch != nil; s.out.notificationPending {
+	if s.out.notificationPending = s.pending.BlocksPipeline() || s.has(blocksOwnOutput); s.out.notificationPending {
 		return false
 	}
 	if s.out.failoverNotified = !s.out.failoverNotified; !s.out.failoverNotified {

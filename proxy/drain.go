@@ -80,14 +80,14 @@ func (p *Proxy) forEachSession(fn func(*loop, *session)) {
 
 // updateDrainState defers an awaited session to the second phase once it is idle.
 func (s *session) updateDrainState() {
-	if s.closure.drain == drainAwaited && s.isIdle() && s.out.size() == 0 && !s.state.ReceivesPushes() {
+	if s.closure.drain == drainAwaited && s.isIdle() && !s.has(bufferedOutput) && !s.state.ReceivesPushes() {
 		s.closure.drain = drainLater
 	}
 }
 
 // delaysDrain reports whether the first phase must wait for the session.
 func (s *session) delaysDrain() bool {
-	return s.closure.drain != drainLater && (s.out.size() > 0 || !s.isIdle() && !s.isOnlyBlocking())
+	return s.closure.drain != drainLater && (s.has(bufferedOutput) || !s.isIdle() && !s.isOnlyBlocking())
 }
 
 // shouldCloseWhenIdle reports whether the drain closes the session as soon as it is idle.
@@ -131,11 +131,10 @@ func (s *session) isOnlyBlocking() bool {
 		s.backend.master.server.Table().Reissue(p.CurrentCommand(), 0) != nil
 }
 
-// isIdle reports whether the session has no pending reply, no partial command and no open
-// transaction. A subscriber counts as idle. This is independent of phaseIdle.
+// isIdle reports whether a drain may close the session. A subscriber counts as idle. This is
+// independent of phaseIdle.
 func (s *session) isIdle() bool {
-	return !s.listener.tunnel && s.pending == nil && s.readPos.batch == nil && len(s.in.buf) == 0 && !s.in.mayHaveMore && s.wait.since.IsZero() &&
-		!s.closure.closing && !s.state.InMulti()
+	return !s.listener.tunnel && !s.has(blocksIdle) && s.wait.since.IsZero()
 }
 
 // closeAll closes all sessions and relays. It is called at the drain deadline.

@@ -71,7 +71,7 @@ func droppedFields(s *session) []any {
 		// Drain and handover state of the old process.
 		&s.closure.drain, &s.closure.movingSentAt, &s.closure.quiesceStartedAt, &s.closure.shadowVersion, &s.closure.catchUpSent,
 		// The receiver queries the master's offset before the next replica read.
-		&s.readPos.ID, &s.readPos.Offset, &s.readPos.observedAt, &s.readPos.wantsOffset,
+		&s.readPos.Position, &s.readPos.observedAt, &s.readPos.wantsOffset,
 		// One latency sample is lost.
 		&s.stopwatch.answered, &s.stopwatch.timedSeq, &s.stopwatch.startedAt, &s.stopwatch.sentAt,
 	}

@@ -59,11 +59,13 @@ const maxHandoverBacklog = 1 << 20
 // depends on this process. A session whose socket is not read soon becomes quiescent.
 func (s *session) isQuiescent() bool {
 	switch {
-	case s.phase == phaseClosed || s.closure.closing || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
-		return false // it is about to close
-	case s.pending.BlocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.phase == phaseRetryWait || s.membership.targetKey != nil || s.out.unconfirmed != nil || s.in.abort.active() || s.pending.HasRetries():
+	case s.has(blocksHandover) || s.in.backlog.size > maxHandoverBacklog:
 		return false
-	case s.in.partial == partialStreamed || s.in.partial == partialDiscarded || s.readPos.batch != nil || s.in.backlog.size > maxHandoverBacklog:
+	case s.phase == phaseClosed || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
+		return false // it is about to close
+	case s.pending.BlocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.membership.targetKey != nil:
+		return false // the next reply changes its state
+	case s.phase == phaseRetryWait || s.pending.HasRetries():
 		return false
 	case s.upstream == nil:
 		return s.pending == nil || len(s.pending.Unsent()) == len(s.pending.Bytes())

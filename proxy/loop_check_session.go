@@ -154,7 +154,7 @@ func (l *loop) checkInputWakeUp(s *session) error {
 func (s *session) willResume() bool {
 	switch u := s.upstream; {
 	case s.isWaiting(): // an upstream, or the scan
-	case s.pending != nil || s.midReply() || s.readPos.batch != nil: // a reply
+	case s.pending != nil || s.has(blocksOwnOutput): // a reply
 	case len(s.out.buf) > 0: // room in the client's socket
 	case !s.closure.quiesceStartedAt.IsZero(): // the handover
 	case s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0: // the other loops
@@ -172,7 +172,7 @@ func (l *loop) checkPendingWakeUp(s *session) error {
 	case p == nil || s.closure.closing:
 	case s.phase == phaseIdle:
 		return errors.New("wake-up: the session has pending commands, but has not requested an upstream")
-	case !s.listener.tunnel && (p.Empty() || p.HeadIsSynthetic()) && !s.midReply() && s.readPos.batch == nil:
+	case !s.listener.tunnel && (p.Empty() || p.HeadIsSynthetic()) && !s.has(blocksOwnOutput):
 		return errors.New("wake-up: the pending queue is empty or begins with a synthetic reply that could be sent")
 	case u == nil || !u.usable() || s.phase == phaseRetryWait:
 	case p.HasRetries():

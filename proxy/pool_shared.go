@@ -155,7 +155,7 @@ func (l *loop) retire(u *upstream) {
 	pool.upstreams = slices.DeleteFunc(pool.upstreams, func(other *upstream) bool { return other == u })
 	u.backend.removePoolIfEmpty(pool)
 	l.proxy.sharedUpstreams.Add(-1)
-	reusable := u.usable() && !u.tainted && u.shared.replyOrder.empty() && len(u.in) == 0 && u.streamMode == streamNone && !u.writeBlocked && !u.readPending
+	reusable := u.isReusable() && !u.tainted && u.shared.replyOrder.empty()
 	u.session, u.shared = nil, nil
 	if reusable {
 		u.key = pool.key

@@ -82,7 +82,7 @@ const replicaPoolIdleTimeout = time.Minute
 
 // routeToReplica sends buf to a replica, if possible. If it returns false, buf is handled as usual.
 func (l *loop) routeToReplica(s *session, buf []byte) bool {
-	if !l.canUseReplica(s) {
+	if !s.canUseReplica() {
 		return false
 	}
 	batch, end := l.parseReadBatch(s, buf)
@@ -118,9 +118,9 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 }
 
 // canUseReplica reports whether the session's current state allows reading from a replica.
-func (l *loop) canUseReplica(s *session) bool {
-	return s.pending == nil && s.readPos.batch == nil && s.usesSharedPool() && s.auth.authenticated && !s.needsAuthProbe() && s.out.replyMode == replyModeOn &&
-		s.in.partial == partialBuffered && !s.in.abort.active() && s.membership.targetKey == nil && s.pin.remaining == 0 && s.hasPlainState()
+func (s *session) canUseReplica() bool {
+	return !s.has(blocksReplicaRead) && s.in.partial == partialBuffered && s.usesSharedPool() && s.pin.remaining == 0 && s.membership.targetKey == nil &&
+		s.hasPlainState() && s.auth.authenticated && !s.needsAuthProbe() && s.out.replyMode == replyModeOn
 }
 
 // parseReadBatch returns a batch (without cmds) for the commands in buf, and the offset at which
@@ -167,7 +167,7 @@ func (l *loop) canServeWithoutMaster(s *session) bool {
 	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
 		return false
 	}
-	return l.canUseReplica(s) && s.readPos.Position != replication.Unknown && l.pickReplica(s) != nil
+	return s.canUseReplica() && s.readPos.Position != replication.Unknown && l.pickReplica(s) != nil
 }
 
 // pickReplica returns the connection for a client's next batch, or nil if the batch must go to the
@@ -337,7 +337,7 @@ func (l *loop) retryAllHeld(backend *backend) {
 
 // retryHeld sends the commands of a held client to a replica, if one can serve them now.
 func (l *loop) retryHeld(s *session) {
-	if !s.listener.readsReplicas || s.backend.view.Serving() || !l.canUseReplica(s) || s.readPos.Position == replication.Unknown || l.pickReplica(s) == nil {
+	if !s.listener.readsReplicas || s.backend.view.Serving() || !s.canUseReplica() || s.readPos.Position == replication.Unknown || l.pickReplica(s) == nil {
 		return
 	}
 	buf := s.in.buf

@@ -13,7 +13,7 @@ import (
 // sendSyntheticReplies sends the synthetic replies at the head of the pending queue, and resumes
 // the session if the queue is then empty. It returns false if the session is closed.
 func (l *loop) sendSyntheticReplies(s *session) bool {
-	if s.midReply() || s.readPos.batch != nil {
+	if s.has(blocksOwnOutput) {
 		return true
 	}
 	if s.out.notificationPending {

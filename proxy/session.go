@@ -222,7 +222,7 @@ func (l *loop) closeAfterFlush(s *session, reason closeReason) {
 	}
 	l.detach(s) // no further reply may be delivered
 	s.closure.closing, s.closure.reason = true, reason
-	if len(s.out.buf) == 0 && s.out.unconfirmed == nil {
+	if !s.has(bufferedOutput) {
 		l.closeSession(s, reason)
 	}
 }

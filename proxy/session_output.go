@@ -100,7 +100,7 @@ func (l *loop) flushClient(s *session) bool {
 	if b := s.readPos.batch; b != nil {
 		l.unthrottleReplica(b.replica)
 	}
-	if s.closure.closing && s.out.unconfirmed == nil {
+	if s.closure.closing && !s.has(bufferedOutput) {
 		l.closeSession(s, s.closure.reason)
 		return false
 	}

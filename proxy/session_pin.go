@@ -148,9 +148,7 @@ func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 // upstream.
 func (l *loop) returnToShared(s *session) {
 	u := s.upstream
-	if u == nil || u.shared != nil || s.pin.reason == command.PinNone || s.pin.reason == command.PinMode || s.pin.permanent || s.pending != nil || !s.hasPlainState() ||
-		s.pin.remaining > 0 && (s.pin.remainingReason == command.PinBlocking || s.pin.remainingReason == command.PinClient) ||
-		len(s.in.buf) > s.in.scanned || !u.usable() || len(u.in) > 0 || u.streamMode != streamNone || u.readPending || u.writeBlocked {
+	if u == nil || s.pin.reason == command.PinNone || u.shared != nil || s.pin.isNeeded() || s.has(blocksSharing) || !s.hasPlainState() || len(s.in.buf) > s.in.scanned || !u.isReusable() {
 		return
 	}
 	s.upstream = nil
@@ -164,6 +162,11 @@ func (l *loop) returnToShared(s *session) {
 	if s.in.mayHaveMore || len(s.in.buf) > 0 {
 		l.scheduleRead(s)
 	}
+}
+
+// isNeeded reports whether the pin outlasts the commands that caused it.
+func (p *pinState) isNeeded() bool {
+	return p.reason == command.PinMode || p.permanent || p.remaining > 0 && (p.remainingReason == command.PinBlocking || p.remainingReason == command.PinClient)
 }
 
 // tryUnpin unpins a session without an upstream if it no longer needs an exclusive one.

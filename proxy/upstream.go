@@ -102,6 +102,11 @@ const (
 // usable reports whether commands may be written.
 func (u *upstream) usable() bool { return u.state == upstreamOpen }
 
+// isReusable reports whether the connection is open and has no partial data in either direction.
+func (u *upstream) isReusable() bool {
+	return u.usable() && len(u.in) == 0 && u.streamMode == streamNone && !u.readPending && !u.writeBlocked
+}
+
 // isSpare reports whether no session is using the connection. That is also true of replica and
 // control connections, which callers must rule out first.
 func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
