@@ -18,22 +18,17 @@ holdfast clients --kill 42`
 
 // clientsCommand implements "holdfast clients".
 func clientsCommand(flags *flag.FlagSet) action {
-	resolveTarget := targetFlags(flags)
 	kill := flags.Uint64("kill", 0, "disconnect the client with this `id`; works only on the machine where holdfast runs")
-	list := displayAction(flags, resolveTarget, "/clients", health.WriteClients, nil)
-	return func(ctx context.Context, _ string, out streams) int {
+	list := displayRequest(flags, "/clients", health.WriteClients, nil)
+	return targetAction(flags, func(ctx context.Context, target, _ string, out streams) int {
 		if *kill == 0 {
-			return list(ctx, "", out)
-		}
-		target, ok := resolveTarget(out)
-		if !ok {
-			return exitUsage
+			return list(ctx, target, "", out)
 		}
 		if _, err := fetchStatus(ctx, target); err != nil {
-			return reportRequestError(err, out)
+			return out.report(err)
 		}
 		return postAndStream(ctx, target, fmt.Sprintf("/kill?client=%d", *kill), out)
-	}
+	})
 }
 
 const aboutSlowlog = `Lists the last 128 commands that took longer than log.slow_commands, with the clients
@@ -44,5 +39,5 @@ const examplesSlowlog = `holdfast slowlog --watch`
 
 // slowlogCommand implements "holdfast slowlog".
 func slowlogCommand(flags *flag.FlagSet) action {
-	return displayAction(flags, targetFlags(flags), "/slowlog", health.WriteSlow, nil)
+	return targetAction(flags, displayRequest(flags, "/slowlog", health.WriteSlow, nil))
 }

@@ -30,6 +30,18 @@ type action func(ctx context.Context, operand string, out streams) int
 // streams are the outputs of a command: results go to out, diagnostics to err.
 type streams struct{ out, err io.Writer }
 
+// report prints err, if there is one, and returns the exit code for it.
+func (out streams) report(err error) int {
+	if err == nil {
+		return exitOK
+	}
+	fmt.Fprintln(out.err, "holdfast:", err)
+	if errors.As(err, new(noHoldfastError)) {
+		return exitUnreachable
+	}
+	return exitFailure
+}
+
 // run parses args and runs the command. It returns the exit code.
 func (c command) run(ctx context.Context, args []string, out streams) int {
 	flags := flag.NewFlagSet(c.Name, flag.ContinueOnError)

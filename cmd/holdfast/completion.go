@@ -22,11 +22,7 @@ func completionCommand(*flag.FlagSet) action {
 			fmt.Fprintf(out.err, "holdfast: unknown shell %q; the supported shells are bash, zsh and fish\n", shell)
 			return exitUsage
 		}
-		if err := script.Execute(out.out, commands()); err != nil {
-			fmt.Fprintln(out.err, "holdfast:", err)
-			return exitFailure
-		}
-		return exitOK
+		return out.report(script.Execute(out.out, commands()))
 	}
 }
 

@@ -53,8 +53,7 @@ func doctorCommand(flags *flag.FlagSet) action {
 		if *asJSON {
 			body, err := json.MarshalIndent(append([]doctor.Trouble{}, report.Troubles...), "", "  ")
 			if err != nil {
-				fmt.Fprintln(out.err, "holdfast:", err)
-				return exitFailure
+				return out.report(err)
 			}
 			_, _ = out.out.Write(legible.JSON(append(body, '\n')))
 		} else {
@@ -89,13 +88,6 @@ func tryAnnounced(ctx context.Context, cfg *config.Config, asJSON bool, out stre
 	return exitOK
 }
 
-// runningHoldfastPID returns the PID of the holdfast at the configured health address, or 0 if
-// there is none or its PID is unknown.
-func runningHoldfastPID(ctx context.Context, cfg *config.Config) (pid int) {
-	st, _ := findRunningHoldfast(ctx, cfg)
-	return st.PID
-}
-
 // runningStatus has only a few fields of the status, because the server may be another version.
 // Release 18176ed reports neither PID nor Host.
 type runningStatus struct {
@@ -111,7 +103,7 @@ func findRunningHoldfast(ctx context.Context, cfg *config.Config) (st runningSta
 	if err != nil {
 		return runningStatus{}, false
 	}
-	if st, err = fetchStatusAs[runningStatus](ctx, addr); err != nil {
+	if st, _, err = fetch[runningStatus](ctx, addr, "/status"); err != nil {
 		return runningStatus{}, false
 	}
 	if st.Host != "" {

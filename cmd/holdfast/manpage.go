@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"flag"
-	"fmt"
 	"strings"
 	"text/template"
 )
@@ -19,11 +18,7 @@ func manCommand(*flag.FlagSet) action {
 			Version, ExitCodes string
 			Commands           []command
 		}{buildInfo().Version, exitCodesHelp, commands()})
-		if err != nil {
-			fmt.Fprintln(out.err, "holdfast:", err)
-			return exitFailure
-		}
-		return exitOK
+		return out.report(err)
 	}
 }
 

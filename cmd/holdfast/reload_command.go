@@ -36,9 +36,9 @@ func reloadCommand(flags *flag.FlagSet) action {
 			fmt.Fprintln(out.err, sighupHint)
 			return exitUsage
 		}
-		before, err := fetchStatusAs[health.Status](ctx, target)
+		before, _, err := fetch[health.Status](ctx, target, "/status")
 		if err != nil {
-			code := reportRequestError(err, out)
+			code := out.report(err)
 			fmt.Fprintln(out.err, sighupHint)
 			return code
 		}
@@ -48,7 +48,7 @@ func reloadCommand(flags *flag.FlagSet) action {
 				target, legible.Line(before.Version))
 			return exitFailure
 		} else if err != nil {
-			return reportRequestError(err, out)
+			return out.report(err)
 		}
 		return awaitReload(ctx, target, requestedAt, before.PID, out)
 	}
@@ -62,7 +62,7 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		current, err := fetchStatusAs[health.Status](ctx, target)
+		current, _, err := fetch[health.Status](ctx, target, "/status")
 		if errors.Is(err, errNothingListens) {
 			fmt.Fprintf(out.err, "holdfast: %s stopped responding: holdfast has exited, or its health.address has changed\n", target)
 			return exitUnreachable

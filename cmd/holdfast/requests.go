@@ -32,15 +32,6 @@ func (e noHoldfastError) Error() string {
 
 func (e noHoldfastError) Unwrap() error { return e.cause }
 
-// reportRequestError prints the error of a request and returns the exit code.
-func reportRequestError(err error, out streams) int {
-	fmt.Fprintln(out.err, "holdfast:", err)
-	if errors.As(err, new(noHoldfastError)) {
-		return exitUnreachable
-	}
-	return exitFailure
-}
-
 // httpResponse is a complete response.
 type httpResponse struct {
 	code       int
@@ -104,33 +95,24 @@ func isReleasedStatus(body []byte) bool {
 	return true
 }
 
-// fetchStatusAs decodes the status of the holdfast at target.
-func fetchStatusAs[T any](ctx context.Context, target string) (status T, err error) {
-	body, err := fetchStatus(ctx, target)
+// fetch checks that target is a holdfast, and returns its JSON document at path, decoded and as sent.
+func fetch[T any](ctx context.Context, target, path string) (content T, body []byte, err error) {
+	body, err = fetchStatus(ctx, target)
+	if err == nil && path != "/status" {
+		var resp httpResponse
+		resp, err = getResponse(ctx, target, path, true)
+		body = resp.body
+		if err == nil && resp.code != http.StatusOK {
+			err = responseError(target, resp.code, body)
+		}
+	}
 	if err != nil {
-		return status, err
+		return content, nil, err
 	}
-	return decodeResponse[T](target, body)
-}
-
-// decodeResponse decodes a JSON response of the holdfast at target.
-func decodeResponse[T any](target string, body []byte) (content T, err error) {
 	if err := json.Unmarshal(body, &content); err != nil {
-		return content, fmt.Errorf("cannot read the response of the holdfast at %s, which may be another version: %w", target, err)
+		return content, nil, fmt.Errorf("cannot read the response of the holdfast at %s, which may be another version: %w", target, err)
 	}
-	return content, nil
-}
-
-// fetch returns the body of path from the holdfast at target.
-func fetch(ctx context.Context, target, path string) ([]byte, error) {
-	if body, err := fetchStatus(ctx, target); err != nil || path == "/status" {
-		return body, err
-	}
-	resp, err := getResponse(ctx, target, path, true)
-	if err == nil && resp.code != http.StatusOK {
-		return nil, responseError(target, resp.code, resp.body)
-	}
-	return resp.body, err
+	return content, body, nil
 }
 
 // errUnsupported means that the running holdfast has no route for a request.
@@ -178,7 +160,7 @@ func postControl(ctx context.Context, target, path string, w io.Writer) (outcome
 func postAndStream(ctx context.Context, target, path string, out streams) int {
 	switch outcome, err := postControl(ctx, target, path, out.out); {
 	case err != nil:
-		return reportRequestError(err, out)
+		return out.report(err)
 	case outcome == health.OutcomeDone:
 		return exitOK
 	case outcome != health.OutcomeFailed: // otherwise the last line of the response was the error

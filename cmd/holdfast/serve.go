@@ -104,7 +104,10 @@ func serve(ctx context.Context, in configInput, out streams) int {
 		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
 		Yield: mig.yield, Moves: mig.stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
-		Occupant: func(ctx context.Context) int { return runningHoldfastPID(ctx, cfg) },
+		Occupant: func(ctx context.Context) int {
+			st, _ := findRunningHoldfast(ctx, cfg)
+			return st.PID
+		},
 	}, log)
 	if prev == nil {
 		applyActivatedSockets(p, healthServer, cfg, log)

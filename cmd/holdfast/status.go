@@ -23,41 +23,30 @@ holdfast status -a 10.0.0.1:9121 --watch`
 
 // statusCommand implements "holdfast status".
 func statusCommand(flags *flag.FlagSet) action {
-	return displayAction(flags, targetFlags(flags), "/status", func(w io.Writer, st *health.Status) error { return st.WriteText(w) },
-		func(st *health.Status) bool { return st.Ready })
+	return targetAction(flags, displayRequest(flags, "/status", func(w io.Writer, st *health.Status) error { return st.WriteText(w) },
+		func(st *health.Status) bool { return st.Ready }))
 }
 
-// displayAction returns an action that fetches path from a running holdfast and prints it as text
-// or JSON, once or every second. The exit code is exitFailure if healthy is not nil and returns
-// false.
-func displayAction[T any](flags *flag.FlagSet, resolveTarget func(streams) (string, bool), path string, writeText func(io.Writer, T) error, healthy func(T) bool) action {
+// displayRequest returns a request that fetches path and prints it as text or JSON, once or every
+// second. The exit code is exitFailure if healthy is not nil and returns false.
+func displayRequest[T any](flags *flag.FlagSet, path string, writeText func(io.Writer, T) error, healthy func(T) bool) request {
 	asJSON := flags.Bool("json", false, "print JSON instead of text")
 	watching := flags.Bool("watch", false, "refresh every second until interrupted")
-	return func(ctx context.Context, _ string, out streams) int {
-		target, ok := resolveTarget(out)
-		if !ok {
-			return exitUsage
-		}
+	return func(ctx context.Context, target, _ string, out streams) int {
 		showOnce := func(ctx context.Context, out streams) int {
-			body, err := fetch(ctx, target, path)
-			if ctx.Err() != nil {
+			content, body, err := fetch[T](ctx, target, path)
+			switch {
+			case ctx.Err() != nil:
 				return exitFailure
-			} else if err != nil {
-				return reportRequestError(err, out)
-			}
-			content, err := decodeResponse[T](target, body)
-			if err == nil && *asJSON {
+			case err == nil && *asJSON:
 				_, err = out.out.Write(legible.JSON(body))
-			} else if err == nil {
+			case err == nil:
 				err = writeText(out.out, content)
 			}
-			if err != nil {
-				return reportRequestError(err, out)
-			}
-			if healthy != nil && !healthy(content) {
+			if err == nil && healthy != nil && !healthy(content) {
 				return exitFailure
 			}
-			return exitOK
+			return out.report(err)
 		}
 		if *watching {
 			return watch(ctx, out, showOnce)
@@ -81,18 +70,13 @@ const examplesHealth = `holdfast health -a 127.0.0.1:9121`
 // probeCommand returns a command that prints the result of the health probe at path.
 func probeCommand(path string) func(*flag.FlagSet) action {
 	return func(flags *flag.FlagSet) action {
-		resolveTarget := targetFlags(flags)
-		return func(ctx context.Context, _ string, out streams) int {
-			target, ok := resolveTarget(out)
-			if !ok {
-				return exitUsage
-			}
+		return targetAction(flags, func(ctx context.Context, target, _ string, out streams) int {
 			resp, err := getResponse(ctx, target, path, false)
 			if err == nil && !resp.identified {
 				_, err = fetchStatus(ctx, target)
 			}
 			if err != nil {
-				return reportRequestError(err, out)
+				return out.report(err)
 			}
 			w, exit := out.out, exitOK
 			if resp.code != http.StatusOK {
@@ -102,6 +86,6 @@ func probeCommand(path string) func(*flag.FlagSet) action {
 				fmt.Fprintln(w, legible.Line(strings.TrimSpace(line)))
 			}
 			return exit
-		}
+		})
 	}
 }

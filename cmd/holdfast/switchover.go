@@ -52,25 +52,20 @@ holdfast switchover mymaster --to 10.0.0.2:6379`
 
 // switchoverCommand implements "holdfast switchover".
 func switchoverCommand(flags *flag.FlagSet) action {
-	resolveTarget := targetFlags(flags)
 	to := flags.String("to", "", "the `node` to promote, as host:port or host; by default Sentinel chooses")
 	ifLocal := flags.Bool("if-local", false, "switch over only if the master runs on this machine, and otherwise exit with 0; for stop hooks")
 	dryRun := flags.Bool("dry-run", false, "run the checks without switching over")
 	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
 	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
-	return func(ctx context.Context, master string, out streams) int {
-		target, ok := resolveTarget(out)
-		if !ok {
-			return exitUsage
-		}
-		st, err := fetchStatusAs[switchoverStatus](ctx, target)
+	return targetAction(flags, func(ctx context.Context, target, master string, out streams) int {
+		st, _, err := fetch[switchoverStatus](ctx, target, "/status")
 		switch names := st.masterNames(); {
 		case master == "" && errors.Is(err, errNothingListens) && !hasTargetFlag(flags):
 			// The released exit code for a command line with neither a master nor an address.
 			fmt.Fprintf(out.err, "holdfast: missing argument MASTER, and %v\n", err)
 			return exitUsage
 		case err != nil:
-			return reportRequestError(err, out)
+			return out.report(err)
 		case st.PID == 0 && (*to != "" || *ifLocal):
 			fmt.Fprintf(out.err, "holdfast: the holdfast at %s is an older version that would ignore --to and --if-local; nothing was changed\n", target)
 			return exitFailure
@@ -87,7 +82,7 @@ func switchoverCommand(flags *flag.FlagSet) action {
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
 		return postAndStream(ctx, target, "/switchover?"+query.Encode(), out)
-	}
+	})
 }
 
 // switchoverStatus is the part of the status that a switchover needs.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,6 +14,21 @@ import (
 )
 
 const healthEnvVar = "HOLDFAST_HEALTH"
+
+// request is the action of a command that talks to the holdfast at the health address target.
+type request func(ctx context.Context, target, operand string, out streams) int
+
+// targetAction defines the flags of targetFlags, and returns an action that passes the target to next.
+func targetAction(flags *flag.FlagSet, next request) action {
+	resolveTarget := targetFlags(flags)
+	return func(ctx context.Context, operand string, out streams) int {
+		target, ok := resolveTarget(out)
+		if !ok {
+			return exitUsage
+		}
+		return next(ctx, target, operand, out)
+	}
+}
 
 // targetFlags defines the flags -a and -c, which select a running holdfast. The returned function
 // evaluates them and returns the health address of that instance.
@@ -43,10 +59,7 @@ func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool)
 		if err == nil {
 			target, err = dialAddress(target)
 		}
-		if err != nil {
-			fmt.Fprintln(out.err, "holdfast:", err)
-		}
-		return target, err == nil
+		return target, out.report(err) == exitOK
 	}
 }
 

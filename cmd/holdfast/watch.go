@@ -28,8 +28,7 @@ const (
 func watch(ctx context.Context, out streams, show func(context.Context, streams) int) int {
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
+	tick := time.Tick(watchInterval)
 	for {
 		if rows := terminalHeight(out); rows == 0 {
 			show(ctx, out)
@@ -40,7 +39,7 @@ func watch(ctx context.Context, out streams, show func(context.Context, streams)
 			fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
 		}
 		select {
-		case <-tick.C:
+		case <-tick:
 		case <-ctx.Done():
 			fmt.Fprintln(out.out)
 			return exitOK

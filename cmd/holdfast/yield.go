@@ -24,15 +24,10 @@ holdfast yield redis`
 
 // yieldCommand implements "holdfast yield".
 func yieldCommand(flags *flag.FlagSet) action {
-	resolveTarget := targetFlags(flags)
-	return func(ctx context.Context, name string, out streams) int {
-		target, ok := resolveTarget(out)
-		if !ok {
-			return exitUsage
-		}
+	return targetAction(flags, func(ctx context.Context, target, name string, out streams) int {
 		if _, err := fetchStatus(ctx, target); err != nil {
-			return reportRequestError(err, out)
+			return out.report(err)
 		}
 		return postAndStream(ctx, target, "/yield?"+url.Values{"vip": {name}}.Encode(), out)
-	}
+	})
 }
