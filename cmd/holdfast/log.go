@@ -101,23 +101,16 @@ func (q *logQueue) run(w io.Writer) {
 	for {
 		select {
 		case line := <-q.lines:
-			q.writeLine(w, line)
+			_, _ = w.Write(line) // there is nowhere to report an error
+			if n := q.dropped.Swap(0); n > 0 {
+				log := zerolog.New(w).With().Timestamp().Logger()
+				log.Warn().Uint64("lines", n).Msg("dropped log lines because stderr is not read fast enough")
+			}
 		case <-q.closing:
-			select {
-			case line := <-q.lines:
-				q.writeLine(w, line)
-			default:
+			if len(q.lines) == 0 {
 				return
 			}
 		}
-	}
-}
-
-func (q *logQueue) writeLine(w io.Writer, line []byte) {
-	_, _ = w.Write(line) // there is nowhere to report an error
-	if n := q.dropped.Swap(0); n > 0 {
-		log := zerolog.New(w).With().Timestamp().Logger()
-		log.Warn().Uint64("lines", n).Msg("dropped log lines because stderr is not read fast enough")
 	}
 }
 

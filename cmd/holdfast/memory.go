@@ -78,14 +78,7 @@ func (m memoryLimit) apply() {
 
 // run updates the limit every second until ctx is done.
 func (m memoryLimit) run(ctx context.Context) {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-			m.apply()
-		}
+	for tick := time.Tick(time.Second); await(ctx, tick); {
+		m.apply()
 	}
 }

@@ -86,8 +86,7 @@ func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Y
 	start := time.Now()
 	opts.Ending = true
 	m.routers.Yield(r.Name, opts)
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+	tick := time.Tick(pollInterval)
 	for {
 		for _, current := range m.routers.Stats() {
 			switch {
@@ -99,7 +98,7 @@ func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.Y
 			}
 		}
 		select {
-		case <-tick.C:
+		case <-tick:
 		case <-ctx.Done():
 			return "", ctx.Err()
 		}
@@ -265,7 +264,7 @@ func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []mi
 	for _, c := range quiesced {
 		socket, err := handover.Freeze(c.Files[0])
 		if err != nil {
-			closeClients([]proxy.Client{c})
+			closeFiles(c.Files)
 			continue
 		}
 		frozen, clients = append(frozen, c), append(clients, migratingClient{c.Form, socket})
@@ -277,15 +276,19 @@ func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []mi
 func (m *migrator) resumeLocally(clients []proxy.Client) {
 	for _, c := range clients {
 		if m.proxy.Adopt(c) != nil {
-			closeClients([]proxy.Client{c})
+			closeFiles(c.Files)
 		}
 	}
 }
 
 func closeClients(clients []proxy.Client) {
 	for _, c := range clients {
-		for _, fd := range c.Files {
-			syscall.Close(fd)
-		}
+		closeFiles(c.Files)
+	}
+}
+
+func closeFiles(fds []int) {
+	for _, fd := range fds {
+		syscall.Close(fd)
 	}
 }

@@ -102,6 +102,15 @@ type migrator struct {
 	lastWarningAt time.Time // when warnRateLimited last logged
 }
 
+// newMigrator returns a migrator for the clients of p. The routers must not be running yet.
+func newMigrator(cfg *config.Config, p *proxy.Proxy, routers *vip.Routers, log zerolog.Logger) *migrator {
+	m := &migrator{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
+	if cfg.Handover.On() {
+		m.preemptRequests = routers.EnableYieldRequests()
+	}
+	return m
+}
+
 func (m *migrator) updateStats(change func(*health.Moves)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -161,10 +170,7 @@ func (m *migrator) run(ctx context.Context) {
 	wg.Go(func() { m.cfg.Keys().Follow(ctx, m.log) })
 	wg.Go(func() { m.sendPreemptRequests(ctx) })
 	for ctx.Err() == nil {
-		err := m.listen(ctx, func(conn net.Conn) {
-			m.unauthenticated.add(conn)
-			wg.Go(func() { m.handlePeer(ctx, conn) })
-		})
+		err := m.listen(ctx, &wg)
 		if ctx.Err() == nil { // a predecessor may be about to release the port
 			m.warnRateLimited(err, "cannot listen on handover.address; retrying")
 		}
@@ -175,7 +181,7 @@ func (m *migrator) run(ctx context.Context) {
 	}
 }
 
-func (m *migrator) listen(ctx context.Context, handle func(net.Conn)) error {
+func (m *migrator) listen(ctx context.Context, handlers *sync.WaitGroup) error {
 	ln, err := new(net.ListenConfig).Listen(ctx, "tcp", m.cfg.Address)
 	if err != nil {
 		return err
@@ -188,7 +194,8 @@ func (m *migrator) listen(ctx context.Context, handle func(net.Conn)) error {
 		if err != nil {
 			return err
 		}
-		handle(conn)
+		m.unauthenticated.add(conn)
+		handlers.Go(func() { m.handlePeer(ctx, conn) })
 	}
 }
 
@@ -210,7 +217,8 @@ func (m *migrator) handlePeer(ctx context.Context, conn net.Conn) {
 	c.SetTimeout(peerRequestTimeout)
 	var req peerRequest
 	err := c.Receive(&req)
-	if m.unauthenticated.remove(conn); err != nil {
+	m.unauthenticated.remove(conn)
+	if err != nil {
 		m.warnRateLimited(fmt.Errorf("%v: %w", conn.RemoteAddr(), err), "rejected a connection to handover.address: not from a peer, or malformed (logged once a minute)")
 		return
 	}
@@ -305,15 +313,15 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 	} else if err != nil {
 		return err
 	}
-	fds, err := restoreSockets(clients)
-	defer func() {
-		for _, fd := range fds {
-			syscall.Close(fd) // sends nothing if the connection still belongs to the other node
+	var fds []int
+	defer func() { closeFiles(fds) }() // sends nothing if the connections still belong to the other node
+	for i := range clients {
+		fd, err := clients[i].Socket.Restore()
+		if err != nil {
+			c.Send(peerReply{Error: err.Error()})
+			return err
 		}
-	}()
-	if err != nil {
-		c.Send(peerReply{Error: err.Error()})
-		return err
+		fds = append(fds, fd)
 	}
 	preparedAt, committed := time.Now(), false
 	if err := c.Send(peerReply{}); err != nil {
@@ -332,19 +340,6 @@ func (m *migrator) receiveClients(c *handover.Channel, name, from string, shadow
 	m.updateStats(func(moves *health.Moves) { moves.Come += uint64(resumed) })
 	m.log.Info().Str("vip", name).Str("from", from).Int("clients", resumed).Msg("took over clients and their virtual address from another node")
 	return c.Send(peerReply{Clients: resumed})
-}
-
-// restoreSockets recreates the TCP connection of each client. On error it also returns the
-// descriptors created so far.
-func restoreSockets(clients []migratingClient) (fds []int, err error) {
-	for i := range clients {
-		fd, err := clients[i].Socket.Restore()
-		if err != nil {
-			return fds, err
-		}
-		fds = append(fds, fd)
-	}
-	return fds, nil
 }
 
 // resumeClients resumes the clients once this node owns their address. It resets the connection of

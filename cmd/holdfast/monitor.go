@@ -206,22 +206,3 @@ func (m *processMonitor) killAll() {
 	defer m.mu.Unlock()
 	m.signalAll(syscall.SIGKILL)
 }
-
-// waitForSuccessors is called after the handover is complete. The first process waits for all
-// successors and returns the exit code of the last one that served. Any other process returns
-// immediately. Signals are forwarded as interpret returns them.
-func (m *processMonitor) waitForSuccessors(signals <-chan os.Signal, interpret func(os.Signal) os.Signal) int {
-	if !m.isFirst {
-		return exitOK
-	}
-	for {
-		select {
-		case s := <-signals:
-			if s = interpret(s); s != nil {
-				m.forwardSignal(s)
-			}
-		case <-m.allExited:
-			return m.exitCode
-		}
-	}
-}

@@ -17,7 +17,7 @@ func TestSuccessorReportsExitCodeToMonitor(t *testing.T) {
 	}
 	defer r.Close()
 	defer w.Close()
-	l := &lifecycle{reloader: reloader{server: server{monitor: &processMonitor{reportPipe: w}}}}
+	l := &lifecycle{server: &server{monitor: &processMonitor{reportPipe: w}}}
 	if code := l.finish(nil, exitOK); code != exitOK {
 		t.Errorf("finish() = %d, want 0", code)
 	}

@@ -91,18 +91,6 @@ var (
 	replyTimeout = 5 * time.Second  // for each later reply
 )
 
-// reloader manages the handover from this process to a successor. It is owned by server.run.
-type reloader struct {
-	server
-	cancelStart   context.CancelFunc // cancels the successor that is starting; nil if there is none
-	startedAt     time.Time          // when the latest successor was started
-	reloadPending bool               // SIGHUP arrived during the start, so the successor's configuration may be stale
-	replaced      bool               // a successor is serving
-	startResults  chan startResult
-	handoverDone  chan struct{}      // closed when handOverClients has finished
-	stopSentinels context.CancelFunc // stops watching the Sentinels
-}
-
 // reloadStatus records the result of the last reload, for /status.
 type reloadStatus struct {
 	mu     sync.Mutex
@@ -137,42 +125,43 @@ type startResult struct {
 }
 
 // startReload handles SIGHUP. A draining process does not reload.
-func (r *reloader) startReload(vipCtx context.Context) {
+func (lc *lifecycle) startReload() {
 	switch {
-	case r.replaced:
-		r.monitor.forwardSignal(syscall.SIGHUP)
-	case vipCtx.Err() != nil:
-		r.lastReload.recordFailure(time.Now(), "this process is draining")
-		r.log.Warn().Msg("reload refused: this process is draining")
-	case r.cancelStart != nil:
-		r.reloadPending = true
+	case lc.replaced:
+		lc.monitor.forwardSignal(syscall.SIGHUP)
+	case lc.vipCtx.Err() != nil:
+		lc.lastReload.recordFailure(time.Now(), "this process is draining")
+		lc.log.Warn().Msg("reload refused: this process is draining")
+	case lc.cancelStart != nil:
+		lc.reloadPending = true
 	default:
-		ctx, cancel := context.WithCancel(vipCtx)
-		r.cancelStart, r.startedAt = cancel, time.Now()
-		r.log.Info().Str("program", executable).Msg("reloading: starting a new process")
+		ctx, cancel := context.WithCancel(lc.vipCtx)
+		lc.cancelStart, lc.startedAt = cancel, time.Now()
+		lc.log.Info().Str("program", executable).Msg("reloading: starting a new process")
 		notifyReload()
 		go func() {
-			s, handedOver, err := r.startSuccessor(ctx)
-			r.startResults <- startResult{s, handedOver, err}
+			s, handedOver, err := lc.startSuccessor(ctx)
+			lc.startResults <- startResult{s, handedOver, err}
 		}()
 	}
 }
 
-// recordStartResult applies the result of starting a successor and reports whether the successor is
-// serving.
-func (r *reloader) recordStartResult(result startResult) bool {
-	r.cancelStart()
-	r.cancelStart = nil
-	if r.replaced = result.err == nil; r.replaced {
-		r.log.Info().Int("pid", result.successor.process.Pid).Msg("the new process is serving; handing over clients")
-		r.proxy.StopAccepting()
-	} else {
+// handleStartResult applies the result of starting a successor. If the successor is serving, it
+// starts handing over the clients.
+func (lc *lifecycle) handleStartResult(result startResult) {
+	lc.cancelStart()
+	lc.cancelStart, lc.replaced = nil, result.err == nil
+	if !lc.replaced {
 		sdNotify("READY=1") // the successor would have sent this
-		reason := result.err.Error()
-		r.lastReload.recordFailure(r.startedAt, reason)
-		r.log.Error().Str("reason", reason).Msg("reload failed; this process is still serving")
+		lc.lastReload.recordFailure(lc.startedAt, result.err.Error())
+		lc.log.Error().Str("reason", result.err.Error()).Msg("reload failed; this process is still serving")
+		return
 	}
-	return r.replaced
+	lc.log.Info().Int("pid", result.successor.process.Pid).Msg("the new process is serving; handing over clients")
+	lc.proxy.StopAccepting()
+	lc.stopServices()
+	lc.successorExited = lc.monitor.servingExited
+	lc.background.Go(func() { lc.handOverClients(lc.vipCtx, result.successor, result.handedOver) })
 }
 
 // successor is a process that will replace this one.
@@ -201,7 +190,7 @@ func findExecutable() string {
 
 // spawnSuccessor starts the new process. Apart from stdout, stderr and whatever this process
 // inherited, the only open files it gets are the handover connection and the report pipe.
-func (srv server) spawnSuccessor() (*successor, error) {
+func (srv *server) spawnSuccessor() (*successor, error) {
 	monitor := srv.monitor
 	if err := monitor.openPipe(); err != nil {
 		return nil, err
@@ -226,7 +215,7 @@ func (srv server) spawnSuccessor() (*successor, error) {
 // startSuccessor starts a successor and returns once it is serving and has survived the first batch
 // of clients. After an error, including the cancellation of ctx, the successor has been killed and
 // this process keeps serving.
-func (srv server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.HandoverResult, err error) {
+func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver proxy.HandoverResult, err error) {
 	s, err = srv.spawnSuccessor()
 	if err != nil {
 		return nil, handedOver, fmt.Errorf("cannot start the new process: %w", err)
@@ -311,7 +300,7 @@ func (s *successor) kill() {
 }
 
 // sendState sends the listening sockets and the state that a successor needs before it can serve.
-func (s *successor) sendState(srv server, masters map[string]masterState) error {
+func (s *successor) sendState(srv *server, masters map[string]masterState) error {
 	sockets := srv.proxy.ListenerFiles()
 	if f := srv.health.ListenerFile(); f != nil {
 		sockets[healthSocketPrefix+srv.cfg.Health.Address] = f
@@ -407,28 +396,28 @@ func (s *successor) offerClients(clients []proxy.Client) (accepted []bool, err e
 // handOverClients hands each client to the successor as soon as possible, until none is left or
 // handover.linger expires. Meanwhile this process serves the clients that cannot be handed over,
 // and relays TLS connections.
-func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver proxy.HandoverResult) {
+func (lc *lifecycle) handOverClients(ctx context.Context, s *successor, handedOver proxy.HandoverResult) {
 	monitorInformed := time.After(pollInterval) // time for the first process to learn that SIGHUP now goes to the successor
-	defer func() { <-monitorInformed; close(r.handoverDone) }()
+	defer func() { <-monitorInformed; close(lc.handoverDone) }()
 	defer s.conn.Close()
-	srv, reported, relaying := r.server, false, false
-	lingerCtx, cancel := context.WithTimeout(ctx, time.Duration(srv.cfg.Handover.Linger))
+	reported, relaying := false, false
+	lingerCtx, cancel := context.WithTimeout(ctx, time.Duration(lc.cfg.Handover.Linger))
 	defer cancel()
 	for lingerCtx.Err() == nil {
-		adoptionFinished := r.adoptionFinished() // checked first, so that this pass includes the last adopted clients
+		adoptionFinished := !lc.adopting.Load() // checked first, so that this pass includes the last adopted clients
 		for needsAnotherPass := true; needsAnotherPass && s.err == nil; {
 			// With thousands of clients, a single one-second pass may not be enough.
 			passCtx, cancelPass := context.WithTimeout(lingerCtx, time.Second)
-			batch := srv.proxy.HandOver(passCtx, s.transferClients)
+			batch := lc.proxy.HandOver(passCtx, s.transferClients)
 			handedOver.Add(batch)
 			needsAnotherPass = batch.Clients > 0 && passCtx.Err() != nil
 			cancelPass()
 		}
-		srv.proxy.CloseClientsAt(srv.missingVIPs())
-		remaining := srv.proxy.Stats()
+		lc.proxy.CloseClientsAt(lc.missingVIPs())
+		remaining := lc.proxy.Stats()
 		if !reported {
 			reported = true
-			r.reportSummary(s, handedOver, remaining)
+			lc.reportSummary(s, handedOver, remaining)
 		}
 		switch {
 		case remaining.Clients > 0 || !adoptionFinished:
@@ -437,32 +426,18 @@ func (r *reloader) handOverClients(ctx context.Context, s *successor, handedOver
 		case !relaying:
 			relaying = true
 			s.conn.Close()
-			r.stopSentinels()
+			lc.stopSentinels()
 			debug.FreeOSMemory()
 		}
-		select {
-		case <-lingerCtx.Done():
-		case <-time.After(pollInterval):
-		}
+		await(lingerCtx, time.After(pollInterval))
 	}
 	if ctx.Err() == nil {
-		srv.proxy.CloseRelays()
-	}
-}
-
-// adoptionFinished reports whether the predecessor of this process has no more clients to hand
-// over.
-func (srv server) adoptionFinished() bool {
-	select {
-	case <-srv.adoptionDone:
-		return true
-	default:
-		return false
+		lc.proxy.CloseRelays()
 	}
 }
 
 // reportSummary logs the handover statistics and sends them to the successor.
-func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
+func (lc *lifecycle) reportSummary(s *successor, handedOver proxy.HandoverResult, remaining proxy.Stats) {
 	// Clients of a Sentinel endpoint are about to be closed, and those that are still being set up
 	// are handed over afterwards.
 	stayed := 0
@@ -471,9 +446,9 @@ func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, 
 			stayed += l.Clients
 		}
 	}
-	r.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
+	lc.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
 		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", stayed).
-		Dur("linger_ms", time.Duration(r.cfg.Handover.Linger)).Str("at_most", r.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
+		Dur("linger_ms", time.Duration(lc.cfg.Handover.Linger)).Str("at_most", lc.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(replyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: stayed}) // transferClients reports a broken connection
 }
@@ -481,7 +456,7 @@ func (r *reloader) reportSummary(s *successor, handedOver proxy.HandoverResult, 
 // missingVIPs returns the virtual addresses that are no longer on this machine. Clients that stayed
 // with this process must be closed explicitly when their address moves, because the routers now
 // belong to the successor.
-func (srv server) missingVIPs() (missing []netip.Addr) {
+func (srv *server) missingVIPs() (missing []netip.Addr) {
 	localAddrs, err := net.InterfaceAddrs()
 	if err != nil {
 		return nil

@@ -39,7 +39,7 @@ func unverifiedMasters(cfg *config.Config, st sentinel.Stats) map[string]string 
 
 // awaitMasters waits until this process has verified what it must, at most for verifyTimeout. It
 // returns the masters that remain unverified.
-func (srv server) awaitMasters(ctx context.Context) map[string]string {
+func (srv *server) awaitMasters(ctx context.Context) map[string]string {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
 		stats, elapsed := srv.group.Stats(), time.Since(start)
 		unverified := unverifiedMasters(srv.cfg, stats)

@@ -10,6 +10,7 @@ import (
 	"runtime/debug"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -74,77 +75,78 @@ func serve(ctx context.Context, in configInput, out streams) int {
 	for _, warning := range cfg.Warnings() {
 		log.Warn().Str("reason", warning).Msg("possible mistake in the configuration")
 	}
+	srv := &server{cfg: cfg, log: log, predecessor: prev}
+	if err := srv.setUp(ctx, b, queue); err != nil {
+		prev.reportFailure(err)
+		return exitFailure
+	}
+	return srv.run(ctx, signals)
+}
+
+// setUp creates the components and connects them, without starting any. It logs its error.
+func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueue) error {
+	cfg, log := srv.cfg, srv.log
 	group := sentinel.New(cfg.Sentinel, cfg.Failover, cfg.Masters(), cfg.Redis.TLS, log)
 	p, err := proxy.New(cfg, group, log)
 	if err != nil {
 		log.Error().Err(err).Msg("cannot start the proxy")
-		prev.reportFailure(err)
-		return exitFailure
+		return err
 	}
-	bounds := p.Stats().Bounds
-	memory := newMemoryLimit(bounds, os.DirFS("/"), os.Getenv("GOMEMLIMIT"))
-	memory.apply()
-	logLimits(log, bounds, memory)
-	routers, err := vip.New(cfg.VIP, func(removed []netip.Addr) { p.CloseClientsAt(removed) }, log)
+	srv.group, srv.proxy = group, p
+	srv.applyLimits()
+	srv.routers, err = vip.New(cfg.VIP, func(removed []netip.Addr) { p.CloseClientsAt(removed) }, log)
 	if err != nil {
 		for problem := range strings.SplitSeq(err.Error(), "\n") {
 			log.Error().Str("reason", problem).Msg("cannot manage virtual addresses")
 		}
-		prev.reportFailure(fmt.Errorf("cannot manage virtual addresses: %w", err))
-		return exitFailure
+		return fmt.Errorf("cannot manage virtual addresses: %w", err)
 	}
-	mig := &migrator{cfg: cfg.Handover, vips: cfg.VIP, proxy: p, routers: routers, log: log}
-	if cfg.Handover.On() {
-		mig.preemptRequests = routers.EnableYieldRequests()
-	}
-	lastReload := &reloadStatus{}
-	nodeChecks := doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
-	healthServer := health.New(cfg.Health.Address, b, health.Sources{
-		Sentinel: group.Stats, Proxy: p.Stats, Routers: routers.Stats, Alive: p.Alive, Switchover: newSwitchoverFunc(group, p),
-		Reload: lastReload.get, Nodes: nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
-		Yield: mig.yield, Moves: mig.stats, Handover: cfg.Handover.Keys(),
+	srv.migrator = newMigrator(cfg, p, srv.routers, log)
+	srv.nodeChecks = doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
+	srv.health = health.New(cfg.Health.Address, build, health.Sources{
+		Sentinel: group.Stats, Proxy: p.Stats, Routers: srv.routers.Stats, Alive: p.Alive,
+		Reload: srv.lastReload.get, Nodes: srv.nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
+		Yield: srv.migrator.yield, Moves: srv.migrator.stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
+		Switchover: func(ctx context.Context, opts sentinel.Switchover) error {
+			opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
+			return group.Switchover(ctx, opts)
+		},
 		Occupant: func(ctx context.Context) int {
 			st, _ := findRunningHoldfast(ctx, cfg)
 			return st.PID
 		},
 	}, log)
-	if prev == nil {
-		applyActivatedSockets(p, healthServer, cfg, log)
-	}
-	if err := prev.applyState(ctx, group, p, healthServer, cfg.Health.Address); err != nil {
+	if srv.predecessor == nil {
+		srv.applyActivatedSockets()
+	} else if err := srv.applyInheritedState(ctx); err != nil {
 		log.Error().Err(err).Msg("cannot listen; free the address or change listeners[].address")
-		prev.reportFailure(fmt.Errorf("cannot listen: %w", err))
-		return exitFailure
+		return fmt.Errorf("cannot listen: %w", err)
 	}
-	fitness := health.NewFitness(cfg.VIP, fitnessGracePeriod(cfg), group, p.Stats, p.Alive, routers.FitnessRequests(), routers.SetFitness)
-	srv := server{
-		cfg: cfg, log: log, group: group, proxy: p, routers: routers, migrator: mig,
-		fitness: fitness, health: healthServer, nodeChecks: nodeChecks, memory: memory,
-		predecessor: prev, monitor: newProcessMonitor(prev == nil), lastReload: lastReload, adoptionDone: make(chan struct{}), adoptionMu: &sync.Mutex{},
+	// Without a serving master, a node keeps its virtual addresses at least as long as clients are
+	// held, which covers a failover.
+	gracePeriod := func(downAfter time.Duration) time.Duration {
+		return max(cfg.Hold.Wait(downAfter), time.Duration(cfg.Failover.FenceTimeout))
 	}
+	srv.fitness = health.NewFitness(cfg.VIP, gracePeriod, group, p.Stats, p.Alive, srv.routers.FitnessRequests(), srv.routers.SetFitness)
+	srv.monitor = newProcessMonitor(srv.predecessor == nil)
 	srv.takenOver, srv.markTakenOver = context.WithCancel(context.Background())
-	return srv.run(ctx, signals)
+	return nil
 }
 
-// logLimits logs the limits in effect.
-func logLimits(log zerolog.Logger, bounds []proxy.Bound, memory memoryLimit) {
+// applyLimits sets the memory limit and logs the limits in effect.
+func (srv *server) applyLimits() {
+	bounds := srv.proxy.Stats().Bounds
+	srv.memory = newMemoryLimit(bounds, os.DirFS("/"), os.Getenv("GOMEMLIMIT"))
+	srv.memory.apply()
 	for _, b := range bounds {
 		if b.Name == "clients" {
-			log.Info().Int64("max_clients", b.Limit).Str("max_clients_from", b.Key).
-				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", memory.source).Msg("limits in effect")
+			srv.log.Info().Int64("max_clients", b.Limit).Str("max_clients_from", b.Key).
+				Int64("memory_limit", debug.SetMemoryLimit(-1)).Str("memory_limit_from", srv.memory.source).Msg("limits in effect")
 			if b.Key == "LimitNOFILE" {
-				log.Warn().Int64("max_clients", b.Limit).Msg("the open file limit allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
+				srv.log.Warn().Int64("max_clients", b.Limit).Msg("the open file limit allows fewer clients than limits.max_clients; raise it (LimitNOFILE=, ulimit -Hn)")
 			}
 		}
-	}
-}
-
-// fitnessGracePeriod returns how long a node may keep its virtual addresses without a serving
-// master. This is at least as long as clients are held, which covers a failover.
-func fitnessGracePeriod(cfg *config.Config) func(time.Duration) time.Duration {
-	return func(downAfter time.Duration) time.Duration {
-		return max(cfg.Hold.Wait(downAfter), time.Duration(cfg.Failover.FenceTimeout))
 	}
 }
 
@@ -161,11 +163,11 @@ type server struct {
 	memory     memoryLimit
 	log        zerolog.Logger
 
-	predecessor  *predecessor // nil unless this process was started by a reload
-	monitor      *processMonitor
-	lastReload   *reloadStatus
-	adoptionDone chan struct{} // closed when the predecessor has no more clients to hand over
-	adoptionMu   *sync.Mutex   // locked while clients from the predecessor are accepted but not committed
+	predecessor *predecessor // nil unless this process was started by a reload
+	monitor     *processMonitor
+	lastReload  reloadStatus
+	adopting    atomic.Bool // the predecessor may have more clients to hand over
+	adoptionMu  sync.Mutex  // locked while clients from the predecessor are accepted but not committed
 
 	takenOver     context.Context // done once no predecessor can roll back the takeover
 	markTakenOver context.CancelFunc
@@ -177,30 +179,36 @@ const releaseTimeout = time.Second
 
 // lifecycle is the state of a process from startup to exit. It is owned by server.run.
 type lifecycle struct {
-	reloader
-	background sync.WaitGroup // all goroutines except runProxy
+	*server
+	background sync.WaitGroup // all goroutines except those of the proxy and of startSuccessor
 
-	vipCtx       context.Context    // done when the virtual addresses must be released
-	releaseVIPs  context.CancelFunc // cancels vipCtx
-	startDrain   context.CancelFunc // makes the proxy drain
-	stopServices context.CancelFunc // stops what only the serving process runs: health, sd_notify, the migrator
-	stopAll      context.CancelFunc // stops everything else
+	vipCtx        context.Context    // done when the virtual addresses must be released
+	releaseVIPs   context.CancelFunc // cancels vipCtx
+	startDrain    context.CancelFunc // makes the proxy drain
+	stopServices  context.CancelFunc // stops what only the serving process runs: health, sd_notify, the migrator
+	stopSentinels context.CancelFunc // stops watching the Sentinels
 
 	vipsReleased, drained chan struct{}
 	successorExited       <-chan struct{}  // closed when the serving successor has exited
 	releaseDeadline       <-chan time.Time // fires when the drain stops waiting for the routers
+
+	cancelStart   context.CancelFunc // cancels the successor that is starting; nil if there is none
+	startedAt     time.Time          // when the latest successor was started
+	reloadPending bool               // SIGHUP arrived during the start, so the successor's configuration may be stale
+	replaced      bool               // a successor is serving
+	startResults  chan startResult
+	handoverDone  chan struct{} // closed when handOverClients has finished
 }
 
 // run starts all components and returns the exit code. It returns once the virtual addresses are
 // released, the proxy has drained and everything else has stopped, or immediately after a second
 // stop signal. The first process also waits for its successors.
-func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
-	lc := &lifecycle{reloader: reloader{server: srv, handoverDone: make(chan struct{}), startResults: make(chan startResult, 1)}}
+func (srv *server) run(ctx context.Context, signals <-chan os.Signal) int {
+	lc := &lifecycle{server: srv, handoverDone: make(chan struct{}), startResults: make(chan startResult, 1)}
 	// The Sentinel group and the health server outlive the drain: a failover may happen during it,
 	// and /readyz must report it.
-	var backgroundCtx context.Context
-	backgroundCtx, lc.stopAll = context.WithCancel(context.WithoutCancel(ctx))
-	defer lc.stopAll()
+	backgroundCtx, stopAll := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopAll()
 	lc.vipCtx, lc.releaseVIPs = context.WithCancel(ctx)
 	defer lc.releaseVIPs()
 	if err := lc.start(backgroundCtx); err != nil {
@@ -227,10 +235,10 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 			lc.handleStartResult(result)
 			if lc.reloadPending {
 				lc.reloadPending = false
-				lc.reloader.startReload(lc.vipCtx)
+				lc.startReload()
 			}
 		case <-lc.drained:
-			lc.stopAll()
+			stopAll()
 			lc.background.Wait()
 			if lc.replaced {
 				srv.log.Info().Int("pid", os.Getpid()).Msg("the old process has finished serving after a reload")
@@ -239,7 +247,8 @@ func (srv server) run(ctx context.Context, signals <-chan os.Signal) int {
 			}
 			return lc.finish(signals, exitOK)
 		case s := <-signals:
-			if s = lc.interpretSignal(s); s != nil && lc.handleSignal(s) {
+			s = lc.interpretSignal(s)
+			if s != nil && lc.handleSignal(s) {
 				return lc.finish(signals, exitFailure)
 			}
 		}
@@ -283,12 +292,12 @@ func (lc *lifecycle) start(backgroundCtx context.Context) error {
 	lc.background.Go(func() { lc.runRouters(lc.vipCtx, released) })
 	proxyCtx, startDrain := context.WithCancel(backgroundCtx)
 	lc.startDrain = startDrain
-	go lc.runProxy(proxyCtx, lc.drained)
+	go func() { lc.proxy.Run(proxyCtx); close(lc.drained) }()
 	if lc.predecessor != nil {
+		lc.adopting.Store(true)
 		lc.background.Go(func() { lc.adoptClients(backgroundCtx, lc.vipCtx) })
 	} else {
 		lc.markTakenOver()
-		close(lc.adoptionDone)
 	}
 	return nil
 }
@@ -310,20 +319,10 @@ func (lc *lifecycle) drainAfterHandover() {
 	})
 }
 
-// handleStartResult applies the result of starting a successor. If the successor is serving, it
-// starts handing over the clients.
-func (lc *lifecycle) handleStartResult(result startResult) {
-	if lc.reloader.recordStartResult(result) {
-		lc.stopServices()
-		lc.successorExited = lc.monitor.servingExited
-		lc.background.Go(func() { lc.handOverClients(lc.vipCtx, result.successor, result.handedOver) })
-	}
-}
-
 // handleSignal handles a signal and reports whether the process must exit immediately.
 func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	if s == syscall.SIGHUP {
-		lc.reloader.startReload(lc.vipCtx)
+		lc.startReload()
 		return false
 	}
 	if lc.cancelStart != nil {
@@ -350,22 +349,33 @@ func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	return false
 }
 
-// finish returns the exit code. The first process waits for its successors and returns the exit
-// code of the last one.
+// finish returns the exit code. After a reload, the first process forwards signals until all
+// successors have exited, and returns the exit code of the last one that served.
 func (lc *lifecycle) finish(signals <-chan os.Signal, code int) int {
-	if lc.replaced {
-		debug.FreeOSMemory() // the first process stays alive, in the same cgroup as its successor
-		return lc.monitor.waitForSuccessors(signals, lc.interpretSignal)
+	if !lc.replaced {
+		if !lc.monitor.isFirst { // the parent may reap this process and exit before it reports the code
+			lc.monitor.report(os.Getpid(), code)
+		}
+		return code
 	}
-	if !lc.monitor.isFirst { // the parent may reap this process and exit before it reports the code
-		lc.monitor.report(os.Getpid(), code)
+	debug.FreeOSMemory() // the first process stays alive, in the same cgroup as its successor
+	for lc.monitor.isFirst {
+		select {
+		case s := <-signals:
+			s = lc.interpretSignal(s)
+			if s != nil {
+				lc.monitor.forwardSignal(s)
+			}
+		case <-lc.monitor.allExited:
+			return lc.monitor.exitCode
+		}
 	}
-	return code
+	return exitOK
 }
 
 // runRouters runs the virtual routers. It returns when their addresses are released and the notify
 // commands have finished.
-func (srv server) runRouters(ctx context.Context, released chan<- struct{}) {
+func (srv *server) runRouters(ctx context.Context, released chan<- struct{}) {
 	defer close(released)
 	var wg sync.WaitGroup
 	if len(srv.cfg.VIP) > 0 {
@@ -375,8 +385,12 @@ func (srv server) runRouters(ctx context.Context, released chan<- struct{}) {
 	wg.Wait()
 }
 
-// runProxy runs the proxy until it has drained.
-func (srv server) runProxy(ctx context.Context, drained chan<- struct{}) {
-	defer close(drained)
-	srv.proxy.Run(ctx)
+// await waits for c, and returns false if ctx is done first.
+func await(ctx context.Context, c <-chan time.Time) bool {
+	select {
+	case <-c:
+		return true
+	case <-ctx.Done():
+		return false
+	}
 }

@@ -43,7 +43,7 @@ func (m *processMonitor) mayHaveSentStop() bool {
 }
 
 // interpretSignal returns the signal that s stands for, or nil if s is ignored.
-func (srv server) interpretSignal(s os.Signal) os.Signal {
+func (srv *server) interpretSignal(s os.Signal) os.Signal {
 	switch {
 	case s != syscall.SIGUSR1 && s != syscall.SIGUSR2, srv.monitor.mayHaveSentStop():
 		return s

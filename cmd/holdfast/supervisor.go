@@ -5,16 +5,13 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strconv"
 	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
-
-	"holdfast/config"
-	"holdfast/health"
-	"holdfast/proxy"
 )
 
 // This file implements the systemd protocols for notifications (sd_notify(3)) and socket activation
@@ -47,12 +44,10 @@ func notifyReload() {
 
 // notifySupervisor sends READY=1 once the listeners have started, and then watchdog notifications
 // for as long as the event loops respond. Only the serving process runs it.
-func (srv server) notifySupervisor(ctx context.Context) {
+func (srv *server) notifySupervisor(ctx context.Context) {
 	for !srv.listenersStarted() {
-		select {
-		case <-ctx.Done():
+		if !await(ctx, time.After(pollInterval)) {
 			return
-		case <-time.After(pollInterval):
 		}
 	}
 	sdNotify("READY=1")
@@ -61,23 +56,19 @@ func (srv server) notifySupervisor(ctx context.Context) {
 		return
 	}
 	interval := time.Duration(usec) * time.Microsecond / 3
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+	tick := time.Tick(interval)
 	for ctx.Err() == nil {
 		aliveCtx, cancel := context.WithTimeout(ctx, interval)
 		if srv.proxy.Alive(aliveCtx) == nil {
 			sdNotify("WATCHDOG=1")
 		}
 		cancel()
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
+		await(ctx, tick)
 	}
 }
 
 // listenersStarted reports whether every listener is bound or has reported an error.
-func (srv server) listenersStarted() bool {
+func (srv *server) listenersStarted() bool {
 	for _, l := range srv.proxy.Stats().Listeners {
 		if !l.Bound && l.Error == "" {
 			return false
@@ -88,36 +79,33 @@ func (srv server) listenersStarted() bool {
 
 // applyActivatedSockets passes the sockets from socket activation to the listeners and the health
 // server.
-func applyActivatedSockets(p *proxy.Proxy, healthServer *health.Server, cfg *config.Config, log zerolog.Logger) {
-	healthAddr := cfg.Health.Address
+func (srv *server) applyActivatedSockets() {
+	healthAddr := srv.cfg.Health.Address
 	addresses := []string{healthAddr}
-	for _, l := range cfg.Listeners {
+	for _, l := range srv.cfg.Listeners {
 		addresses = append(addresses, l.Address)
 	}
-	sockets, unmatched := activatedSockets(addresses)
-	for _, address := range unmatched {
-		log.Warn().Str("address", address).Msg("closed a socket passed by socket activation: no listener has its address")
-	}
-	healthServer.Inherit(sockets[healthAddr])
+	sockets := activatedSockets(addresses, srv.log)
+	srv.health.Inherit(sockets[healthAddr])
 	delete(sockets, healthAddr)
-	p.Inherit(sockets)
+	srv.proxy.Inherit(sockets)
 }
 
 // listenFDsStart is the first descriptor passed by socket activation (SD_LISTEN_FDS_START).
 const listenFDsStart = 3
 
 // activatedSockets returns the listening sockets from socket activation, keyed by the matching
-// entry of addresses. It closes sockets that match no entry and lists their addresses in unmatched.
-func activatedSockets(addresses []string) (sockets map[string]*os.File, unmatched []string) {
+// entry of addresses. It closes sockets that match no entry.
+func activatedSockets(addresses []string, log zerolog.Logger) map[string]*os.File {
 	pid, _ := strconv.Atoi(os.Getenv("LISTEN_PID"))
 	n, _ := strconv.Atoi(os.Getenv("LISTEN_FDS"))
 	for _, name := range []string{"LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"} {
 		os.Unsetenv(name) // a successor must not see them
 	}
 	if pid != os.Getpid() {
-		return nil, nil
+		return nil
 	}
-	sockets = map[string]*os.File{}
+	sockets := map[string]*os.File{}
 	for fd := listenFDsStart; fd < listenFDsStart+n; fd++ {
 		syscall.CloseOnExec(fd)
 		f := os.NewFile(uintptr(fd), "passed")
@@ -126,19 +114,14 @@ func activatedSockets(addresses []string) (sockets map[string]*os.File, unmatche
 			bound = ln.Addr().String()
 			ln.Close()
 		}
-		matched := false
-		for _, address := range addresses {
-			if matched = sockets[address] == nil && sameAddress(address, bound); matched {
-				sockets[address] = f
-				break
-			}
-		}
-		if !matched {
-			unmatched = append(unmatched, bound)
+		if i := slices.IndexFunc(addresses, func(a string) bool { return sockets[a] == nil && sameAddress(a, bound) }); i >= 0 {
+			sockets[addresses[i]] = f
+		} else {
 			f.Close()
+			log.Warn().Str("address", bound).Msg("closed a socket passed by socket activation: no listener has its address")
 		}
 	}
-	return sockets, unmatched
+	return sockets
 }
 
 // sameAddress reports whether a socket's bound address matches a configured address.

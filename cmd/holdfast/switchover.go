@@ -14,18 +14,7 @@ import (
 	"time"
 
 	"holdfast/legible"
-	"holdfast/proxy"
-	"holdfast/sentinel"
 )
-
-// newSwitchoverFunc returns a function that runs a switchover and lets it drain the commands in
-// flight in p.
-func newSwitchoverFunc(group *sentinel.Group, p *proxy.Proxy) func(context.Context, sentinel.Switchover) error {
-	return func(ctx context.Context, opts sentinel.Switchover) error {
-		opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
-		return group.Switchover(ctx, opts)
-	}
-}
 
 const aboutSwitchover = `Performs a planned failover of MASTER through the holdfast that runs on this machine.
 MASTER may be omitted if holdfast has only one master.

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"holdfast/handover"
-	"holdfast/health"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -43,7 +42,7 @@ type masterState struct {
 }
 
 // masterStates returns the state of each master, by name. stats determines which are unverified.
-func (srv server) masterStates(stats sentinel.Stats) map[string]masterState {
+func (srv *server) masterStates(stats sentinel.Stats) map[string]masterState {
 	group, p := srv.group, srv.proxy
 	states, choices := map[string]masterState{}, group.Choices()
 	for name, lineage := range group.Lineages() {
@@ -111,15 +110,13 @@ func (prev *predecessor) reportFailure(reason error) {
 	}
 }
 
-// applyState passes the inherited sockets to the listeners and the health server, the client
+// applyInheritedState passes the inherited sockets to the listeners and the health server, the client
 // scripts to the proxy, and the master states to the Sentinel group. It fails if a new address
 // cannot be bound.
-func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, p *proxy.Proxy, healthServer *health.Server, healthAddr string) error {
-	if prev == nil {
-		return nil
-	}
-	healthServer.Inherit(prev.sockets[healthSocketPrefix+healthAddr])
-	delete(prev.sockets, healthSocketPrefix+healthAddr)
+func (srv *server) applyInheritedState(ctx context.Context) error {
+	prev, p, healthKey := srv.predecessor, srv.proxy, healthSocketPrefix+srv.cfg.Health.Address
+	srv.health.Inherit(prev.sockets[healthKey])
+	delete(prev.sockets, healthKey)
 	p.Inherit(prev.sockets)
 	p.InheritScripts(prev.scripts)
 	p.InheritServerInfos(prev.serverInfos)
@@ -128,8 +125,8 @@ func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, 
 		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
 	}
 	p.InheritCursors(cursors)
-	group.Inherit(choices)
-	group.InheritLineages(lineages)
+	srv.group.Inherit(choices)
+	srv.group.InheritLineages(lineages)
 	for _, f := range prev.sockets {
 		f.Close() // its listener was removed from the configuration
 	}
@@ -137,7 +134,7 @@ func (prev *predecessor) applyState(ctx context.Context, group *sentinel.Group, 
 }
 
 // awaitTakeover sends msgReady and waits until the predecessor allows this process to serve.
-func (srv server) awaitTakeover(ctx context.Context) error {
+func (srv *server) awaitTakeover(ctx context.Context) error {
 	unverified := srv.awaitMasters(ctx)
 	conn := srv.predecessor.conn
 	conn.SetTimeout(replyTimeout)
@@ -153,8 +150,8 @@ func (srv server) awaitTakeover(ctx context.Context) error {
 
 // adoptClients sends msgServing and takes over clients until the predecessor closes the connection.
 // Once vipCtx is done, this process is about to drain and refuses further clients.
-func (srv server) adoptClients(ctx, vipCtx context.Context) {
-	defer close(srv.adoptionDone)
+func (srv *server) adoptClients(ctx, vipCtx context.Context) {
+	defer srv.adopting.Store(false)
 	defer srv.markTakenOver()
 	conn := srv.predecessor.conn
 	defer conn.Close()
@@ -162,7 +159,7 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 	defer stop()
 	conn.SetTimeout(0)
 	srv.proxy.Ready(ctx)
-	start, incoming := time.Now(), incomingClients{adoptionMu: srv.adoptionMu}
+	start, incoming := time.Now(), incomingClients{adoptionMu: &srv.adoptionMu}
 	err := conn.Send(handover.Frame{Kind: msgServing})
 	for err == nil {
 		var f handover.Frame
@@ -171,7 +168,8 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 		}
 		switch f.Kind {
 		case msgCommit:
-			if incoming.resume(); len(f.Payload) > 0 {
+			incoming.finish(true)
+			if len(f.Payload) > 0 {
 				srv.markTakenOver()
 			}
 			continue
@@ -187,7 +185,7 @@ func (srv server) adoptClients(ctx, vipCtx context.Context) {
 		}
 		err = conn.Send(handover.Frame{Kind: replyKind})
 	}
-	incoming.drop()
+	incoming.finish(false)
 	if !errors.Is(err, io.EOF) && ctx.Err() == nil {
 		srv.log.Error().Err(err).Msg("handover interrupted; the remaining clients stay with the old process")
 	}
@@ -233,24 +231,16 @@ func (in *incomingClients) fileCount() (n int) {
 	return n
 }
 
-func (in *incomingClients) resume() {
-	for i, resume := range in.resumeFuncs {
-		if resume() != nil {
-			in.frames[i].Drop()
+// finish resumes the clients if the predecessor has committed them, and otherwise drops them.
+func (in *incomingClients) finish(committed bool) {
+	for i, f := range in.frames {
+		if !committed || in.resumeFuncs[i]() != nil {
+			f.Drop()
 		}
 	}
-	in.adopted += len(in.resumeFuncs)
-	in.reset()
-}
-
-func (in *incomingClients) drop() {
-	for _, f := range in.frames {
-		f.Drop()
+	if committed {
+		in.adopted += len(in.frames)
 	}
-	in.reset()
-}
-
-func (in *incomingClients) reset() {
 	if len(in.frames) > 0 {
 		in.adoptionMu.Unlock()
 	}
