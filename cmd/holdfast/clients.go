@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/health"
 )
 
@@ -24,7 +25,7 @@ func clientsCommand(flags *flag.FlagSet) action {
 		if *kill == 0 {
 			return list(ctx, target, "", out)
 		}
-		if _, err := fetchStatus(ctx, target); err != nil {
+		if _, err := control.Status(ctx, target); err != nil {
 			return out.report(err)
 		}
 		return postAndStream(ctx, target, fmt.Sprintf("/kill?client=%d", *kill), out)

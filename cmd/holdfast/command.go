@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 )
 
@@ -36,7 +37,7 @@ func (out streams) report(err error) int {
 		return exitOK
 	}
 	fmt.Fprintln(out.err, "holdfast:", err)
-	if errors.As(err, new(noHoldfastError)) {
+	if errors.As(err, new(control.NoHoldfastError)) {
 		return exitUnreachable
 	}
 	return exitFailure

@@ -5,9 +5,8 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
-	"net"
-	"os"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/legible"
@@ -45,7 +44,7 @@ func doctorCommand(flags *flag.FlagSet) action {
 			return tryAnnounced(ctx, cfg, *asJSON, out)
 		}
 		var report doctor.Report
-		if st, running := findRunningHoldfast(ctx, cfg); running {
+		if st, running := control.FindRunning(ctx, cfg); running {
 			report = doctor.ExamineRunning(ctx, cfg, &st.Instance)
 		} else {
 			report.Troubles = doctor.Examine(ctx, cfg, false)
@@ -86,32 +85,4 @@ func tryAnnounced(ctx context.Context, cfg *config.Config, asJSON bool, out stre
 		return exitFailure
 	}
 	return exitOK
-}
-
-// runningStatus has only a few fields of the status, because the server may be another version.
-// Release 18176ed reports neither PID nor Host.
-type runningStatus struct {
-	PID  int
-	Host string
-	doctor.Instance
-}
-
-// findRunningHoldfast reports whether the server at the configured health address is a holdfast,
-// and returns its status.
-func findRunningHoldfast(ctx context.Context, cfg *config.Config) (st runningStatus, ok bool) {
-	addr, err := dialAddress(cfg.Health.Address)
-	if err != nil {
-		return runningStatus{}, false
-	}
-	if st, _, err = fetch[runningStatus](ctx, addr, "/status"); err != nil {
-		return runningStatus{}, false
-	}
-	if st.Host != "" {
-		host, _ := os.Hostname()
-		st.Remote = st.Host != host
-	} else {
-		host, _, _ := net.SplitHostPort(addr)
-		st.Remote = host != "localhost" && !net.ParseIP(host).IsLoopback()
-	}
-	return st, true
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/internal/redistest"
@@ -57,7 +58,7 @@ func TestDoctorTriesOnlyHoldfastOnThisMachine(t *testing.T) {
 	thisMachine, _ := fakeHealthServer(t, http.StatusOK, fmt.Sprintf(`{"pid": 7, "host": %q, "masters": []}`, host))
 	otherMachine, _ := fakeHealthServer(t, http.StatusOK, fmt.Sprintf(`{"pid": 7, "host": %q, "masters": []}`, "not-"+host))
 	for address, remote := range map[string]bool{thisMachine: false, otherMachine: true, serveOldRelease(t): false} {
-		if st, ok := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); !ok || st.Remote != remote {
+		if st, ok := control.FindRunning(t.Context(), &config.Config{Health: config.Health{Address: address}}); !ok || st.Remote != remote {
 			t.Errorf("running: %v, status %+v, want Remote = %v", ok, st, remote)
 		}
 	}

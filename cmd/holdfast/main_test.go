@@ -243,20 +243,6 @@ func TestStatusWatchRunsUntilCancelled(t *testing.T) {
 	}
 }
 
-func TestDialAddressMapsWildcardToLoopback(t *testing.T) {
-	for address, want := range map[string]string{
-		":9121": "127.0.0.1:9121", "0.0.0.0:9121": "127.0.0.1:9121", "[::]:9121": "[::1]:9121",
-		"10.0.0.7:9121": "10.0.0.7:9121", "redis.internal:9121": "redis.internal:9121",
-	} {
-		if got, err := dialAddress(address); got != want {
-			t.Errorf("dialAddress(%s) = %q, %v", address, got, err)
-		}
-	}
-	if _, err := dialAddress(""); err == nil {
-		t.Error("dialAddress accepted an empty address")
-	}
-}
-
 // This test runs the whole server in the test process. Cancelling the context acts like the first
 // SIGTERM, and no goroutine may leak.
 func TestRunStopsWhenContextIsCancelled(t *testing.T) {

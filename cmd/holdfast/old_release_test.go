@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 )
 
@@ -51,8 +52,8 @@ func TestReloadOfOldReleaseAsksForRestart(t *testing.T) {
 func TestOldReleaseIsRecognised(t *testing.T) {
 	otherServer := serveOtherProgram(t, http.StatusOK, `{"masters": []}`)
 	for address, want := range map[string]bool{serveOldRelease(t): true, otherServer: false} {
-		if _, got := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
-			t.Errorf("findRunningHoldfast = %v, want %v", got, want)
+		if _, got := control.FindRunning(t.Context(), &config.Config{Health: config.Health{Address: address}}); got != want {
+			t.Errorf("control.FindRunning = %v, want %v", got, want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"time"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/health"
 	"holdfast/legible"
 )
@@ -36,14 +37,14 @@ func reloadCommand(flags *flag.FlagSet) action {
 			fmt.Fprintln(out.err, sighupHint)
 			return exitUsage
 		}
-		before, _, err := fetch[health.Status](ctx, target, "/status")
+		before, _, err := control.Fetch[health.Status](ctx, target, "/status")
 		if err != nil {
 			code := out.report(err)
 			fmt.Fprintln(out.err, sighupHint)
 			return code
 		}
 		requestedAt := time.Now()
-		if _, err := postControl(ctx, target, "/reload", io.Discard); errors.Is(err, errUnsupported) {
+		if _, err := control.Post(ctx, target, "/reload", io.Discard); errors.Is(err, control.ErrUnsupported) {
 			fmt.Fprintf(out.err, "holdfast: the version running at %s (%s) cannot reload and needs a restart; it is still serving\n",
 				target, legible.Line(before.Version))
 			return exitFailure
@@ -62,8 +63,8 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
-		current, _, err := fetch[health.Status](ctx, target, "/status")
-		if errors.Is(err, errNothingListens) {
+		current, _, err := control.Fetch[health.Status](ctx, target, "/status")
+		if errors.Is(err, control.ErrNothingListens) {
 			fmt.Fprintf(out.err, "holdfast: %s stopped responding: holdfast has exited, or its health.address has changed\n", target)
 			return exitUnreachable
 		}

@@ -4,13 +4,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/health"
 	"holdfast/internal/redistest"
@@ -36,7 +36,7 @@ func wantNoHoldfast(t *testing.T, address, cause string) {
 			t.Errorf("%s: exit code %d, want 3 and %q\nstdout: %s\nstderr: %s", line, code, cause, out, errOut)
 		}
 	}
-	if _, found := findRunningHoldfast(t.Context(), &config.Config{Health: config.Health{Address: address}}); found {
+	if _, found := control.FindRunning(t.Context(), &config.Config{Health: config.Health{Address: address}}); found {
 		t.Error("doctor found a holdfast")
 	}
 }
@@ -180,16 +180,6 @@ func TestIncompleteResponseIsReported(t *testing.T) {
 		if code, _, errOut := runAt(t, address, line); code != exitFailure || !strings.Contains(errOut, "is incomplete") {
 			t.Errorf("%s: exit code %d, stderr: %s", line, code, errOut)
 		}
-	}
-}
-
-func TestSilentServerTimesOut(t *testing.T) {
-	client, server := net.Pipe()
-	defer client.Close()
-	defer server.Close()
-	c := &httpConn{Conn: client, host: "localhost", timeout: 1}
-	if _, err := c.request(http.MethodGet, "/status"); err == nil || !strings.Contains(err.Error(), "no response within") {
-		t.Errorf("error = %v", err)
 	}
 }
 

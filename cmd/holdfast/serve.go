@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/health"
@@ -113,7 +114,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 			return group.Switchover(ctx, opts)
 		},
 		Occupant: func(ctx context.Context) int {
-			st, _ := findRunningHoldfast(ctx, cfg)
+			st, _ := control.FindRunning(ctx, cfg)
 			return st.PID
 		},
 	}, log)

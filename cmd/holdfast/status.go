@@ -5,9 +5,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/health"
 	"holdfast/legible"
 )
@@ -34,7 +34,7 @@ func displayRequest[T any](flags *flag.FlagSet, path string, writeText func(io.W
 	watching := flags.Bool("watch", false, "refresh every second until interrupted")
 	return func(ctx context.Context, target, _ string, out streams) int {
 		showOnce := func(ctx context.Context, out streams) int {
-			content, body, err := fetch[T](ctx, target, path)
+			content, body, err := control.Fetch[T](ctx, target, path)
 			switch {
 			case ctx.Err() != nil:
 				return exitFailure
@@ -71,18 +71,15 @@ const examplesHealth = `holdfast health -a 127.0.0.1:9121`
 func probeCommand(path string) func(*flag.FlagSet) action {
 	return func(flags *flag.FlagSet) action {
 		return targetAction(flags, func(ctx context.Context, target, _ string, out streams) int {
-			resp, err := getResponse(ctx, target, path, false)
-			if err == nil && !resp.identified {
-				_, err = fetchStatus(ctx, target)
-			}
+			ok, body, err := control.Probe(ctx, target, path)
 			if err != nil {
 				return out.report(err)
 			}
 			w, exit := out.out, exitOK
-			if resp.code != http.StatusOK {
+			if !ok {
 				w, exit = out.err, exitFailure
 			}
-			for line := range strings.Lines(string(resp.body)) {
+			for line := range strings.Lines(string(body)) {
 				fmt.Fprintln(w, legible.Line(strings.TrimSpace(line)))
 			}
 			return exit

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/legible"
 )
 
@@ -47,9 +48,9 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
 	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
 	return targetAction(flags, func(ctx context.Context, target, master string, out streams) int {
-		st, _, err := fetch[switchoverStatus](ctx, target, "/status")
+		st, _, err := control.Fetch[switchoverStatus](ctx, target, "/status")
 		switch names := st.masterNames(); {
-		case master == "" && errors.Is(err, errNothingListens) && !hasTargetFlag(flags):
+		case master == "" && errors.Is(err, control.ErrNothingListens) && !hasTargetFlag(flags):
 			// The released exit code for a command line with neither a master nor an address.
 			fmt.Fprintf(out.err, "holdfast: missing argument MASTER, and %v\n", err)
 			return exitUsage

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"net"
-	"net/netip"
 	"os"
 
+	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
+	"holdfast/health"
 )
 
 const healthEnvVar = "HOLDFAST_HEALTH"
@@ -57,7 +57,7 @@ func targetFlags(flags *flag.FlagSet) func(out streams) (target string, ok bool)
 			target = implicitHealthAddress()
 		}
 		if err == nil {
-			target, err = dialAddress(target)
+			target, err = control.DialAddress(target)
 		}
 		return target, out.report(err) == exitOK
 	}
@@ -81,23 +81,16 @@ func implicitHealthAddress() string {
 	return cmp.Or(health.Address, config.Default().Health.Address)
 }
 
-// dialAddress converts a listen address to an address to dial: a wildcard host becomes the loopback
-// address.
-func dialAddress(address string) (string, error) {
-	if address == "" {
-		return "", errors.New("health.address is empty, so this holdfast has no HTTP server")
+// postAndStream runs an action on the holdfast at target, prints its progress, and returns the exit
+// code. The caller must have fetched the status.
+func postAndStream(ctx context.Context, target, path string, out streams) int {
+	switch outcome, err := control.Post(ctx, target, path, out.out); {
+	case err != nil:
+		return out.report(err)
+	case outcome == health.OutcomeDone:
+		return exitOK
+	case outcome != health.OutcomeFailed: // otherwise the last line of the response was the error
+		fmt.Fprintf(out.err, "holdfast: %s did not report whether the request succeeded\n", target)
 	}
-	host, port, err := net.SplitHostPort(address)
-	if err != nil {
-		return "", fmt.Errorf("health address %q is not host:port", address)
-	}
-	if port == "0" {
-		return "", errors.New("health.address has port 0, so the system chose a port; find the address in holdfast's log and pass it with -a")
-	}
-	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip == netip.IPv4Unspecified() {
-		host = "127.0.0.1"
-	} else if err == nil && ip == netip.IPv6Unspecified() {
-		host = "::1"
-	}
-	return net.JoinHostPort(host, port), nil
+	return exitFailure
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"flag"
 	"net/url"
+
+	"holdfast/cmd/holdfast/internal/control"
 )
 
 const aboutYield = `Tells the holdfast that runs on this machine to move its virtual addresses to another
@@ -25,7 +27,7 @@ holdfast yield redis`
 // yieldCommand implements "holdfast yield".
 func yieldCommand(flags *flag.FlagSet) action {
 	return targetAction(flags, func(ctx context.Context, target, name string, out streams) int {
-		if _, err := fetchStatus(ctx, target); err != nil {
+		if _, err := control.Status(ctx, target); err != nil {
 			return out.report(err)
 		}
 		return postAndStream(ctx, target, "/yield?"+url.Values{"vip": {name}}.Encode(), out)

@@ -1,4 +1,4 @@
-package main
+package control
 
 import (
 	"bufio"
@@ -46,7 +46,7 @@ func dialHTTP(ctx context.Context, target string, source net.Addr) (*httpConn, e
 	case err == nil:
 		return &httpConn{Conn: conn, host: target, timeout: requestTimeout}, nil
 	case errors.Is(err, syscall.ECONNREFUSED):
-		return nil, errNothingListens
+		return nil, ErrNothingListens
 	case errors.As(err, &dnsErr):
 		return nil, fmt.Errorf("the name %s cannot be resolved", dnsErr.Name)
 	case os.IsTimeout(err):
@@ -150,4 +150,25 @@ func (c *httpConn) describe(err error) string {
 		return "the server closed the connection"
 	}
 	return legible.Line(err.Error())
+}
+
+// DialAddress converts a listen address to an address to dial: a wildcard host becomes the loopback
+// address.
+func DialAddress(address string) (string, error) {
+	if address == "" {
+		return "", errors.New("health.address is empty, so this holdfast has no HTTP server")
+	}
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", fmt.Errorf("health address %q is not host:port", address)
+	}
+	if port == "0" {
+		return "", errors.New("health.address has port 0, so the system chose a port; find the address in holdfast's log and pass it with -a")
+	}
+	if ip, err := netip.ParseAddr(host); host == "" || err == nil && ip == netip.IPv4Unspecified() {
+		host = "127.0.0.1"
+	} else if err == nil && ip == netip.IPv6Unspecified() {
+		host = "::1"
+	}
+	return net.JoinHostPort(host, port), nil
 }

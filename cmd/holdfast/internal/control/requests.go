@@ -1,4 +1,9 @@
-package main
+// Package control sends requests to the health server of a running holdfast, which may be another
+// release. Its errors are written for users.
+//
+// Another program may listen at the address, so [Status] and [Fetch] first identify the server. Call
+// one of them before [Post].
+package control
 
 import (
 	"bufio"
@@ -7,10 +12,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
+	"holdfast/config"
+	"holdfast/doctor"
 	"holdfast/health"
 	"holdfast/legible"
 )
@@ -18,19 +27,19 @@ import (
 // listTimeout is how long a holdfast may take to compile a list, which grows with its clients.
 const listTimeout = time.Minute
 
-var errNothingListens = errors.New("nothing listens there (connection refused)")
+var ErrNothingListens = errors.New("nothing listens there (connection refused)")
 
-// noHoldfastError means that nothing responds at target, or that another program does.
-type noHoldfastError struct {
+// NoHoldfastError means that nothing responds at target, or that another program does.
+type NoHoldfastError struct {
 	target string
 	cause  error
 }
 
-func (e noHoldfastError) Error() string {
+func (e NoHoldfastError) Error() string {
 	return fmt.Sprintf("no holdfast responds at %s: %v; check that holdfast is running, and give its health.address with -a ADDRESS or -c FILE", e.target, e.cause)
 }
 
-func (e noHoldfastError) Unwrap() error { return e.cause }
+func (e NoHoldfastError) Unwrap() error { return e.cause }
 
 // httpResponse is a complete response.
 type httpResponse struct {
@@ -43,7 +52,7 @@ type httpResponse struct {
 func getResponse(ctx context.Context, target, path string, identified bool) (httpResponse, error) {
 	c, err := dialHTTP(ctx, target, nil)
 	if err != nil {
-		return httpResponse{}, noHoldfastError{target, err}
+		return httpResponse{}, NoHoldfastError{target, err}
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
@@ -52,7 +61,7 @@ func getResponse(ctx context.Context, target, path string, identified bool) (htt
 	}
 	resp, err := c.request(http.MethodGet, path)
 	if err != nil {
-		return httpResponse{}, noHoldfastError{target, err}
+		return httpResponse{}, NoHoldfastError{target, err}
 	}
 	body, err := io.ReadAll(resp.Body)
 	switch {
@@ -61,11 +70,11 @@ func getResponse(ctx context.Context, target, path string, identified bool) (htt
 	case c.identified:
 		return httpResponse{}, fmt.Errorf("the response from %s is incomplete after %d bytes: %s; try again", target, len(body), c.describe(err))
 	}
-	return httpResponse{}, noHoldfastError{target, fmt.Errorf("the response of the HTTP server there is incomplete: %s", c.describe(err))}
+	return httpResponse{}, NoHoldfastError{target, fmt.Errorf("the response of the HTTP server there is incomplete: %s", c.describe(err))}
 }
 
-// fetchStatus returns the body of /status. It succeeds only if target is a holdfast.
-func fetchStatus(ctx context.Context, target string) ([]byte, error) {
+// Status returns the body of /status. It succeeds only if target is a holdfast.
+func Status(ctx context.Context, target string) ([]byte, error) {
 	resp, err := getResponse(ctx, target, "/status", false)
 	switch {
 	case err != nil:
@@ -79,7 +88,7 @@ func fetchStatus(ctx context.Context, target string) ([]byte, error) {
 	if strings.HasSuffix(target, ":9121") {
 		cause += ", perhaps redis_exporter, which has the same default port"
 	}
-	return nil, noHoldfastError{target, errors.New(cause)}
+	return nil, NoHoldfastError{target, errors.New(cause)}
 }
 
 // isReleasedStatus recognizes the status of 18176ed and 8f31a87, which send no
@@ -95,9 +104,9 @@ func isReleasedStatus(body []byte) bool {
 	return true
 }
 
-// fetch checks that target is a holdfast, and returns its JSON document at path, decoded and as sent.
-func fetch[T any](ctx context.Context, target, path string) (content T, body []byte, err error) {
-	body, err = fetchStatus(ctx, target)
+// Fetch checks that target is a holdfast, and returns its JSON document at path, decoded and as sent.
+func Fetch[T any](ctx context.Context, target, path string) (content T, body []byte, err error) {
+	body, err = Status(ctx, target)
 	if err == nil && path != "/status" {
 		var resp httpResponse
 		resp, err = getResponse(ctx, target, path, true)
@@ -115,31 +124,40 @@ func fetch[T any](ctx context.Context, target, path string) (content T, body []b
 	return content, body, nil
 }
 
-// errUnsupported means that the running holdfast has no route for a request.
-var errUnsupported = errors.New("is an older version that does not have this command")
+// Probe returns the result of the health probe at path. It fails if target is not a holdfast.
+func Probe(ctx context.Context, target, path string) (ok bool, body []byte, err error) {
+	resp, err := getResponse(ctx, target, path, false)
+	if err == nil && !resp.identified {
+		_, err = Status(ctx, target)
+	}
+	return resp.code == http.StatusOK, resp.body, err
+}
+
+// ErrUnsupported means that the running holdfast has no route for a request.
+var ErrUnsupported = errors.New("is an older version that does not have this command")
 
 // responseError describes an error response of the holdfast at target.
 func responseError(target string, code int, body []byte) error {
 	if code == http.StatusNotFound {
-		return fmt.Errorf("the holdfast at %s %w", target, errUnsupported)
+		return fmt.Errorf("the holdfast at %s %w", target, ErrUnsupported)
 	}
 	return fmt.Errorf("the holdfast at %s returned HTTP %d %s: %s", target, code, http.StatusText(code), legible.Line(strings.TrimSpace(string(body))))
 }
 
-// postControl sends a request that changes state, and copies the lines of its response to w as
+// Post sends a request that changes state, and copies the lines of its response to w as
 // they arrive. It returns the [health.OutcomeTrailer]. The caller must have fetched the status, so
 // that no other program gets the request.
-func postControl(ctx context.Context, target, path string, w io.Writer) (outcome string, err error) {
+func Post(ctx context.Context, target, path string, w io.Writer) (outcome string, err error) {
 	c, err := dialControl(ctx, target)
 	if err != nil {
-		return "", noHoldfastError{target, err}
+		return "", NoHoldfastError{target, err}
 	}
 	defer c.Close()
 	defer context.AfterFunc(ctx, func() { c.Close() })()
 	c.identified, c.timeout = true, 0 // holdfast limits the duration of the action
 	resp, err := c.request(http.MethodPost, path)
 	if err != nil {
-		return "", noHoldfastError{target, err}
+		return "", NoHoldfastError{target, err}
 	}
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusAccepted {
 		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 2*legible.MaxLineBytes))
@@ -155,16 +173,30 @@ func postControl(ctx context.Context, target, path string, w io.Writer) (outcome
 	return resp.Trailer.Get(health.OutcomeTrailer), nil
 }
 
-// postAndStream runs an action on the holdfast at target, prints its progress, and returns the exit
-// code. The caller must have fetched the status.
-func postAndStream(ctx context.Context, target, path string, out streams) int {
-	switch outcome, err := postControl(ctx, target, path, out.out); {
-	case err != nil:
-		return out.report(err)
-	case outcome == health.OutcomeDone:
-		return exitOK
-	case outcome != health.OutcomeFailed: // otherwise the last line of the response was the error
-		fmt.Fprintf(out.err, "holdfast: %s did not report whether the request succeeded\n", target)
+// Running has only a few fields of the status, because the server may be another version.
+// Release 18176ed reports neither PID nor Host.
+type Running struct {
+	PID  int
+	Host string
+	doctor.Instance
+}
+
+// FindRunning reports whether the server at the configured health address is a holdfast,
+// and returns its status.
+func FindRunning(ctx context.Context, cfg *config.Config) (st Running, ok bool) {
+	addr, err := DialAddress(cfg.Health.Address)
+	if err != nil {
+		return Running{}, false
 	}
-	return exitFailure
+	if st, _, err = Fetch[Running](ctx, addr, "/status"); err != nil {
+		return Running{}, false
+	}
+	if st.Host != "" {
+		host, _ := os.Hostname()
+		st.Remote = st.Host != host
+	} else {
+		host, _, _ := net.SplitHostPort(addr)
+		st.Remote = host != "localhost" && !net.ParseIP(host).IsLoopback()
+	}
+	return st, true
 }
