@@ -164,11 +164,3 @@ func TestHelpShowsOnlyMeaningfulDefaults(t *testing.T) {
 		}
 	}
 }
-
-func TestClientCountIsPluralized(t *testing.T) {
-	for n, want := range []string{"0 clients", "1 client", "2 clients"} {
-		if got := formatClients(n); got != want {
-			t.Errorf("formatClients(%d) = %q, want %q", n, got, want)
-		}
-	}
-}

@@ -2,13 +2,9 @@ package main
 
 import (
 	"bytes"
-	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
-	"net"
-	"net/netip"
 	"os"
 	"reflect"
 	"slices"
@@ -21,7 +17,6 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
-	"holdfast/internal/pki"
 	"holdfast/internal/upgrade"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -31,9 +26,6 @@ func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
 	upgrade.CheckConstValues(t, msgSocket)
 	for _, f := range jsonFrameSamples(t) {
 		upgrade.CheckJSONTags(t, f.value)
-	}
-	for _, message := range nodeSamples() {
-		upgrade.CheckJSONTags(t, message)
 	}
 }
 
@@ -120,17 +112,6 @@ func TestFormatOfJSONFrames(t *testing.T) {
 	})
 }
 
-func TestFormatOfNodeMessages(t *testing.T) {
-	upgrade.Golden(t, "nodes.txt", nodeSamples(), func(t *testing.T, want any, golden []byte) {
-		upgrade.CheckJSON(t, bytesSentToNode(t, want), golden)
-		c, peer := connectNodes(t)
-		written := make(chan error, 1)
-		go func() { _, err := peer.Write(golden); written <- err }()
-		checkDecoded(t, want, c.Receive)
-		noError(t, <-written)
-	})
-}
-
 // checkDecoded decodes into a new value and checks that it equals want.
 func checkDecoded(t *testing.T, want any, decode func(into any) error) {
 	t.Helper()
@@ -156,7 +137,7 @@ func connWithInput(t *testing.T, b []byte, files []int) *handover.Line {
 	return conn
 }
 
-// protocolConstants returns the values outside of messages that processes and nodes must agree on.
+// protocolConstants returns the values outside of messages that processes must agree on.
 func protocolConstants() map[string]string {
 	return map[string]string{
 		"environment":        successorEnvVar,
@@ -164,8 +145,6 @@ func protocolConstants() map[string]string {
 		"descriptor/reports": fmt.Sprint(reportPipeFD),
 		"signal/drain":       unix.SignalName(sigDrain),
 		"signal/end":         unix.SignalName(sigExit),
-		"version/nodes":      fmt.Sprint(peerProtocolVersion),
-		"version/clients":    fmt.Sprint(proxy.SnapshotVersion),
 	}
 }
 
@@ -209,31 +188,6 @@ func jsonFrameSamples(t *testing.T) map[string]jsonFrame {
 	}
 }
 
-// nodeSamples returns sample messages that holdfast nodes exchange during a migration.
-func nodeSamples() map[string]any {
-	addresses := []netip.Addr{netip.MustParseAddr("192.0.2.100"), netip.MustParseAddr("2001:db8::100")}
-	full := handover.Socket{
-		Local: netip.MustParseAddrPort("192.0.2.100:6379"), Peer: netip.MustParseAddrPort("192.0.2.7:50000"),
-		SegmentSize: 1448, Scales: &handover.Scales{Send: 7, Receive: 9}, Selective: true, Clock: 1 << 31,
-		Sent: []byte("sent"), Received: []byte("received"), Unsent: []byte("unsent"), SendEnd: 11, ReceivedEnd: 12,
-	}
-	w := &full.Window
-	w.UpdatedBy, w.Send, w.Largest, w.Receive, w.Told = 21, 22, 23, 24, 25
-	return map[string]any{
-		"greeting": peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.SnapshotVersion, Addresses: addresses,
-			MastersByPort: map[uint16]string{6379: "cache"}, Subscribers: [][]byte{[]byte(`{"Form":1}`)}},
-		"greeting/versions": peerRequest{ProtocolVersion: 2, SnapshotVersion: 3},
-		"greeting/wants":    peerRequest{Addresses: addresses, Preempt: true},
-		"answer/yes":        peerReply{},
-		"answer/no":         peerReply{Error: "does not own the addresses"},
-		"answer/offer":      peerReply{Priority: 100, Capacity: 9000, Subscribed: []uint64{1<<60 + 1}},
-		"answer/done":       peerReply{Clients: 2},
-		"clients":           []migratingClient{{Snapshot: []byte(`{"Form":1}`), Socket: full}, {Socket: handover.Socket{Stamped: true}}},
-		"clients/none":      []migratingClient(nil),
-		"commit":            true,
-	}
-}
-
 // bytesSentToProcess returns the bytes that send writes to a handover connection.
 func bytesSentToProcess(t *testing.T, send func(*handover.Line)) []byte {
 	conn, peer, err := handover.Pair()
@@ -243,30 +197,6 @@ func bytesSentToProcess(t *testing.T, send func(*handover.Line)) []byte {
 	conn.Close()
 	b, err := io.ReadAll(peer)
 	noError(t, err)
-	return b
-}
-
-// connectNodes returns a channel between nodes and the TLS connection at its other end.
-func connectNodes(t *testing.T) (*handover.Channel, *tls.Conn) {
-	ca, err := pki.New(t.TempDir(), "ca")
-	noError(t, err)
-	noError(t, ca.Issue("node"))
-	cert, err := tls.LoadX509KeyPair(ca.File("node.pem"), ca.File("node.key"))
-	noError(t, err)
-	a, b := net.Pipe()
-	t.Cleanup(func() { a.Close(); b.Close() })
-	noError(t, a.SetDeadline(time.Now().Add(time.Minute)))
-	return handover.NewChannel(tls.Client(a, &tls.Config{RootCAs: ca.Pool(), ServerName: "localhost"})),
-		tls.Server(b, &tls.Config{Certificates: []tls.Certificate{cert}, SessionTicketsDisabled: true})
-}
-
-// bytesSentToNode returns the plaintext bytes that a channel sends for message.
-func bytesSentToNode(t *testing.T, message any) []byte {
-	c, peer := connectNodes(t)
-	sendErr := make(chan error, 1)
-	go func() { sendErr <- errors.Join(c.Send(message), c.Close()) }()
-	b, err := io.ReadAll(peer)
-	noError(t, errors.Join(err, <-sendErr))
 	return b
 }
 

@@ -233,7 +233,7 @@ func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver
 	}
 	routersPaused := err == nil
 	if routersPaused {
-		srv.migrator.migrationMu.Lock()
+		srv.migrator.Pause() // never resumed once the successor owns the routers
 		s.conn.SetTimeout(replyTimeout)
 		owned := srv.routers.Pause()
 		err = s.conn.Send(handover.Frame{Kind: msgTakeOver, Payload: formatRouters(owned)})
@@ -260,7 +260,7 @@ func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver
 	s.kill()
 	if routersPaused {
 		srv.routers.Resume()
-		srv.migrator.migrationMu.Unlock()
+		srv.migrator.Resume()
 		allowSwitchovers()
 	}
 	return nil, handedOver, err

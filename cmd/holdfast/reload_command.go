@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/internal/control"
+	"holdfast/cmd/holdfast/internal/peer"
 	"holdfast/health"
 	"holdfast/legible"
 )
@@ -73,9 +74,9 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 			switch {
 			case current.Since.After(requestedAt) && !r.TookOver.IsZero():
 				fmt.Fprintf(out.out, "process %d (%s) has taken over from process %d: %s handed over, longest wait %s\n", current.PID,
-					legible.Line(current.Version), oldPID, formatClients(r.Clients), time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
+					legible.Line(current.Version), oldPID, peer.FormatClients(r.Clients), time.Duration(r.Longest*float64(time.Second)).Round(100*time.Microsecond))
 				if r.Stayed > 0 {
-					fmt.Fprintf(out.out, "process %d is still serving %s; see its log for the reason\n", oldPID, formatClients(r.Stayed))
+					fmt.Fprintf(out.out, "process %d is still serving %s; see its log for the reason\n", oldPID, peer.FormatClients(r.Stayed))
 				}
 				return exitOK
 			case cmp.Or(r.Began, r.Failed).After(requestedAt): // older releases do not report Began
@@ -90,12 +91,4 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 	}
 	fmt.Fprintf(out.err, "holdfast: %s did not report the result of the reload within %s; see its log\n", target, timeout)
 	return exitFailure
-}
-
-// formatClients formats a number of clients: "1 client", "2 clients".
-func formatClients(n int) string {
-	if n == 1 {
-		return "1 client"
-	}
-	return fmt.Sprintf("%d clients", n)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/cmd/holdfast/internal/control"
+	"holdfast/cmd/holdfast/internal/peer"
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/health"
@@ -102,12 +103,12 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		}
 		return fmt.Errorf("cannot manage virtual addresses: %w", err)
 	}
-	srv.migrator = newMigrator(cfg, p, srv.routers, log)
+	srv.migrator = peer.New(cfg, p, srv.routers, log)
 	srv.nodeChecks = doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
 	srv.health = health.New(cfg.Health.Address, build, health.Sources{
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: srv.routers.Stats, Alive: p.Alive,
 		Reload: srv.lastReload.get, Nodes: srv.nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
-		Yield: srv.migrator.yield, Moves: srv.migrator.stats, Handover: cfg.Handover.Keys(),
+		Yield: srv.migrator.Yield, Moves: srv.migrator.Stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
 		Switchover: func(ctx context.Context, opts sentinel.Switchover) error {
 			opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
@@ -157,7 +158,7 @@ type server struct {
 	group      *sentinel.Group
 	proxy      *proxy.Proxy
 	routers    *vip.Routers
-	migrator   *migrator
+	migrator   *peer.Migrator
 	fitness    *health.Fitness
 	health     *health.Server
 	nodeChecks *doctor.NodePoller
@@ -285,7 +286,7 @@ func (lc *lifecycle) start(backgroundCtx context.Context) error {
 		startService(lc.health.Run)
 	}
 	if lc.cfg.Handover.On() {
-		startService(lc.migrator.run)
+		startService(lc.migrator.Run)
 	}
 
 	lc.vipsReleased, lc.drained = make(chan struct{}), make(chan struct{})
@@ -342,8 +343,8 @@ func (lc *lifecycle) handleSignal(s os.Signal) (exitNow bool) {
 	sdNotify("STOPPING=1")
 	lc.releaseDeadline = time.After(releaseTimeout)
 	if lc.cfg.Handover.On() && !lc.replaced {
-		lc.releaseDeadline = time.After(migrationTimeout + releaseTimeout)
-		lc.background.Go(func() { lc.migrator.migrateAll(lc.vipCtx); lc.releaseVIPs() })
+		lc.releaseDeadline = time.After(peer.MigrationTimeout + releaseTimeout)
+		lc.background.Go(func() { lc.migrator.MigrateAll(lc.vipCtx); lc.releaseVIPs() })
 	} else {
 		lc.releaseVIPs()
 	}

@@ -5,6 +5,8 @@
 //	git archive 8f31a87 | tar -x -C $old
 //	cp $data/generate_test.go $old/cmd/holdfast
 //	GOLDEN=$data go test -C $old -count=1 -run TestGenerate ./cmd/holdfast
+//
+// nodes.txt and the version/ lines of constants.txt belong in the test data of package peer.
 
 package main
 

@@ -1,17 +1,13 @@
-package main
+package peer
 
 import (
 	"io"
 	"net"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
 
 	"holdfast/config"
-	"holdfast/health"
-	"holdfast/internal/redistest"
 )
 
 // otherPeers excludes this node under any of its addresses, but includes another node on the same
@@ -23,7 +19,7 @@ func TestOtherPeersExcludesSelf(t *testing.T) {
 		"0.0.0.0:9122":   peers[1:], // the loopback interface has only 127.0.0.1
 		":9123":          peers[:2],
 	} {
-		m := migrator{cfg: config.Handover{Address: address, Peers: peers}}
+		m := Migrator{cfg: config.Handover{Address: address, Peers: peers}}
 		if got := m.otherPeers(); !slices.Equal(got, want) {
 			t.Errorf("%s: otherPeers() = %q, want %q", address, got, want)
 		}
@@ -54,41 +50,6 @@ func TestOldestUnauthenticatedConnIsEvicted(t *testing.T) {
 	}
 }
 
-func TestYieldWithoutVIPPrintsOneError(t *testing.T) {
-	p := startProcess(t, startCluster(t, redistest.Options{}), "")
-	p.awaitReadyz(t, http.StatusOK, "ready")
-	code, out, errOut := runCLI(t, "yield", "-a", p.health)
-	if want := "cannot yield: the configuration has no virtual addresses (vip)\n"; code != exitFailure || out+errOut != want {
-		t.Errorf("exit code %d, output %q; want %d, %q", code, out+errOut, exitFailure, want)
-	}
-}
-
-// Only the outcome "done" is a success. If the response has no outcome, the command prints an error
-// of its own.
-func TestYieldSucceedsOnlyIfOutcomeIsDone(t *testing.T) {
-	for _, c := range []struct {
-		outcome string
-		code    int
-		errOut  string
-	}{{health.OutcomeDone, exitOK, ""}, {health.OutcomeFailed, exitFailure, ""}, {"", exitFailure, "did not report whether"}} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set(health.VersionHeader, "v9")
-			if r.URL.Path == "/status" {
-				_, _ = io.WriteString(w, "{}")
-				return
-			}
-			w.Header().Set("Trailer", health.OutcomeTrailer)
-			_, _ = io.WriteString(w, "a line\n")
-			w.Header().Set(health.OutcomeTrailer, c.outcome)
-		}))
-		code, out, errOut := runCLI(t, "yield", "-a", server.Listener.Addr().String())
-		server.Close()
-		if code != c.code || out != "a line\n" || !outputMatches(errOut, c.errOut) {
-			t.Errorf("outcome %q: exit code %d, stdout %q, stderr %q", c.outcome, code, out, errOut)
-		}
-	}
-}
-
 func TestNothingToYieldError(t *testing.T) {
 	vips := []config.VIP{{Name: "a"}, {Name: "b"}}
 	for name, want := range map[string]string{
@@ -98,6 +59,14 @@ func TestNothingToYieldError(t *testing.T) {
 	} {
 		if err := nothingToYieldError(vips, name); !strings.Contains(err.Error(), want) {
 			t.Errorf("name %q: error = %q, want %q", name, err, want)
+		}
+	}
+}
+
+func TestClientCountIsPluralized(t *testing.T) {
+	for n, want := range []string{"0 clients", "1 client", "2 clients"} {
+		if got := FormatClients(n); got != want {
+			t.Errorf("FormatClients(%d) = %q, want %q", n, got, want)
 		}
 	}
 }

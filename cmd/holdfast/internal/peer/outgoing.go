@@ -1,4 +1,4 @@
-package main
+package peer
 
 import (
 	"cmp"
@@ -21,10 +21,10 @@ import (
 	"holdfast/vip"
 )
 
-// migrateAll moves all virtual addresses that this node owns to other nodes, and migrates their
+// MigrateAll moves all virtual addresses that this node owns to other nodes, and migrates their
 // clients. If that fails for an address, the shutdown that follows releases it and closes its
 // clients.
-func (m *migrator) migrateAll(ctx context.Context) {
+func (m *Migrator) MigrateAll(ctx context.Context) {
 	for _, r := range m.routers.Stats() {
 		if r.State != vip.Master {
 			continue
@@ -35,9 +35,9 @@ func (m *migrator) migrateAll(ctx context.Context) {
 	}
 }
 
-// yield moves the addresses of the named VRRP instance, or of all instances if name is empty, to
+// Yield moves the addresses of the named VRRP instance, or of all instances if name is empty, to
 // another node. It calls report for each instance that has moved.
-func (m *migrator) yield(ctx context.Context, name string, report func(string)) error {
+func (m *Migrator) Yield(ctx context.Context, name string, report func(string)) error {
 	var errs error
 	owned := 0
 	for _, r := range m.routers.Stats() {
@@ -82,7 +82,7 @@ func nothingToYieldError(vips []config.VIP, name string) error {
 
 // releaseAddresses releases the addresses without migrating clients, as on shutdown, and waits to
 // see whether another node takes them.
-func (m *migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
+func (m *Migrator) releaseAddresses(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
 	start := time.Now()
 	opts.Ending = true
 	m.routers.Yield(r.Name, opts)
@@ -117,7 +117,7 @@ var errClientsNotTaken = errors.New("the other node did not take the clients")
 // migrate moves the addresses of a VRRP instance to another node, migrates their clients, and
 // returns a summary. After an error they normally stay on this node. The exceptions are a target
 // that stops replying after the commit, and addresses that cannot be taken back in time.
-func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
+func (m *Migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptions) (summary string, err error) {
 	m.migrationMu.Lock()
 	defer m.migrationMu.Unlock()
 	target, err := m.chooseTarget(ctx, r)
@@ -158,17 +158,17 @@ func (m *migrator) migrate(ctx context.Context, r vip.Stats, opts vip.YieldOptio
 		moves.Gone, moves.Ended, moves.Longest = moves.Gone+uint64(target.Clients), moves.Ended+uint64(closed), max(moves.Longest, elapsed.Seconds())
 	})
 	if err != nil {
-		return "", fmt.Errorf("%s stopped responding after it was told to resume %s: %w", target.peer, formatClients(len(clients)), err)
+		return "", fmt.Errorf("%s stopped responding after it was told to resume %s: %w", target.peer, FormatClients(len(clients)), err)
 	}
 	m.log.Info().Str("vip", r.Name).Str("to", target.peer).Int("clients", target.Clients).Int("ended", closed).
 		Dur("elapsed_ms", elapsed).Str("within", elapsed.Round(time.Millisecond).String()).Msg("migrated clients and their virtual address to another node")
 	return fmt.Sprintf("%s now owns the addresses; %s migrated in %v, %d could not migrate and must reconnect",
-		target.peer, formatClients(target.Clients), elapsed.Round(time.Millisecond), closed), nil
+		target.peer, FormatClients(target.Clients), elapsed.Round(time.Millisecond), closed), nil
 }
 
 // chooseTarget returns the peer with the highest VRRP priority among those that can take clients.
-func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTarget, error) {
-	req := peerRequest{ProtocolVersion: peerProtocolVersion, SnapshotVersion: proxy.SnapshotVersion, Addresses: r.Addresses, MastersByPort: m.proxy.MastersByPort(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
+func (m *Migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTarget, error) {
+	req := peerRequest{ProtocolVersion: protocolVersion, SnapshotVersion: proxy.SnapshotVersion, Addresses: r.Addresses, MastersByPort: m.proxy.MastersByPort(r.Addresses[0]), Subscribers: m.proxy.Subscribers(r.Addresses)}
 	peers := m.otherPeers()
 	targets, errs := make([]*migrationTarget, len(peers)), make([]error, len(peers))
 	var wg sync.WaitGroup
@@ -189,7 +189,7 @@ func (m *migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTar
 
 // otherPeers returns the configured peers except this node. Unless this node listens on a specific
 // IP address, every address of the machine counts as its own.
-func (m *migrator) otherPeers() []string {
+func (m *Migrator) otherPeers() []string {
 	host, port, _ := net.SplitHostPort(m.cfg.Address)
 	var localAddrs []net.Addr
 	if ip, err := netip.ParseAddr(host); err != nil || ip.IsUnspecified() {
@@ -204,18 +204,18 @@ func (m *migrator) otherPeers() []string {
 }
 
 // requestPeer connects to a peer, sends req and reads the reply. A refusal is returned as an error.
-func (m *migrator) requestPeer(ctx context.Context, peer string, req peerRequest) (*migrationTarget, error) {
-	ctx, stop := context.WithTimeout(ctx, peerRequestTimeout)
+func (m *Migrator) requestPeer(ctx context.Context, peer string, req peerRequest) (*migrationTarget, error) {
+	ctx, stop := context.WithTimeout(ctx, requestTimeout)
 	defer stop()
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", peer)
 	if err != nil {
 		return nil, err
 	}
 	target := &migrationTarget{Channel: handover.NewChannel(tls.Client(conn, m.cfg.ClientTLSConfig(peer))), peer: peer}
-	target.SetTimeout(peerRequestTimeout)
+	target.SetTimeout(requestTimeout)
 	if err = target.Send(req); err == nil {
 		if len(req.Subscribers) > 0 {
-			target.SetTimeout(peerRequestTimeout + subscribeTimeout)
+			target.SetTimeout(requestTimeout + subscribeTimeout)
 		}
 		err = target.Receive(&target.peerReply)
 	}
@@ -273,7 +273,7 @@ func freezeClients(quiesced []proxy.Client) (frozen []proxy.Client, clients []mi
 }
 
 // resumeLocally resumes clients in this process after a failed migration.
-func (m *migrator) resumeLocally(clients []proxy.Client) {
+func (m *Migrator) resumeLocally(clients []proxy.Client) {
 	for _, c := range clients {
 		if m.proxy.Adopt(c) != nil {
 			closeFiles(c.Files)
