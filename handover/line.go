@@ -1,6 +1,6 @@
 // Package handover connects an old and a new process on the same machine (Line), and two nodes that
 // migrate clients between them (Channel, Socket). It transports messages and file descriptors;
-// cmd/holdfast and package proxy define their meaning.
+// packages daemon, peer and proxy define their meaning.
 //
 // A Line is a Unix socket pair. The new process inherits one end, so no other process can connect
 // to it.

@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 
+	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/vip"
@@ -138,7 +139,7 @@ func checkCommand(flags *flag.FlagSet) action {
 		if warning := doctor.CheckFileLimit(cfg.Limits); warning != "" {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
-		for _, warning := range serviceUserWarnings(ctx, in.file, cfg) {
+		for _, warning := range daemon.ServiceUserWarnings(ctx, in.file, defaultConfigFile, cfg) {
 			fmt.Fprintf(out.err, "holdfast: on this machine, %s\n", warning)
 		}
 		if err := vip.Check(cfg.VIP); err != nil {

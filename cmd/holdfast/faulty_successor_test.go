@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/handover"
 	"holdfast/internal/redistest"
 )
@@ -33,28 +34,34 @@ func injectSuccessorFault(args []string) {
 	if err != nil {
 		return
 	}
-	if verifyTimeout = 3 * time.Second; string(fault) == faultNoVerifyTimeout {
-		verifyTimeout = time.Hour
+	if daemon.VerifyTimeout = 3 * time.Second; string(fault) == faultNoVerifyTimeout {
+		daemon.VerifyTimeout = time.Hour
 	}
 	step, mode, _ := strings.Cut(string(fault), " ")
 	if mode == "hangs" { // only in this mode: on a busy machine, healthy successors would miss these deadlines
-		startTimeout, replyTimeout = 2*time.Second, time.Second
+		daemon.StartTimeout, daemon.ReplyTimeout = 2*time.Second, time.Second
 	}
+	// These names and numbers are part of the handover format, which never changes.
+	const successorEnvVar, predecessorFD = "HOLDFAST_SUCCESSOR", 3
+	const msgScripts, msgReady, msgServing = 2, 3, 5
 	if os.Getenv(successorEnvVar) == "" || mode == "" {
 		return
 	}
-	var prev *predecessor
+	var conn *handover.Line
 	for _, current := range successorSteps {
 		switch current {
 		case "inherit":
-			prev, err = receiveInheritedState()
+			conn, err = handover.Open(os.NewFile(predecessorFD, "predecessor"))
+			for f := (handover.Frame{}); err == nil && f.Kind != msgScripts; {
+				f, err = conn.Receive()
+			}
 		case "ready":
-			err = prev.conn.Send(handover.Frame{Kind: msgReady})
+			err = conn.Send(handover.Frame{Kind: msgReady})
 		case "go":
-			_, err = prev.conn.Receive()
+			_, err = conn.Receive()
 		case "batch":
-			prev.conn.Send(handover.Frame{Kind: msgServing})
-			_, err = prev.conn.Receive()
+			conn.Send(handover.Frame{Kind: msgServing})
+			_, err = conn.Receive()
 		}
 		if err != nil || current == step {
 			break

@@ -10,6 +10,8 @@ import (
 // testTimeout limits every wait in these tests. The waits normally take far less.
 const testTimeout = 30 * time.Second
 
+const pollInterval = 100 * time.Millisecond
+
 // logBuffer collects log output and lets tests wait for specific lines.
 type logBuffer struct {
 	mu      sync.Mutex

@@ -1,7 +1,7 @@
 // Command holdfast is a Redis proxy that keeps its clients connected during a Sentinel failover.
 //
-// This package handles flags, signals, reloads and client migration, and wires together the
-// packages that implement the proxy.
+// This package parses arguments and prints results. Package daemon runs the proxy, and package
+// control talks to a running one.
 package main
 
 import (

@@ -259,3 +259,10 @@ func TestRunStopsWhenContextIsCancelled(t *testing.T) {
 	}
 	log.await(t, "holdfast has stopped")
 }
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -18,6 +18,8 @@ import (
 	"holdfast/proxy"
 )
 
+const mib = 1 << 20
+
 // numberAfter returns the number that follows a name at the beginning of a line.
 func numberAfter(t *testing.T, text, name string) int64 {
 	t.Helper()

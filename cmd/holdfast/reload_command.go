@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/cmd/holdfast/internal/control"
+	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/cmd/holdfast/internal/peer"
 	"holdfast/health"
 	"holdfast/legible"
@@ -60,7 +61,7 @@ func reloadCommand(flags *flag.FlagSet) action {
 // that began after requestedAt has failed. A reload that was already in progress is ignored,
 // because another one follows it.
 func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldPID int, out streams) int {
-	timeout := 2 * (startTimeout + 3*replyTimeout) // worst case for two consecutive reloads
+	timeout := 2 * (daemon.StartTimeout + 3*daemon.ReplyTimeout) // worst case for two consecutive reloads
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ctx.Err() == nil {
@@ -86,7 +87,7 @@ func awaitReload(ctx context.Context, target string, requestedAt time.Time, oldP
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(pollInterval):
+		case <-time.After(100 * time.Millisecond):
 		}
 	}
 	fmt.Fprintf(out.err, "holdfast: %s did not report the result of the reload within %s; see its log\n", target, timeout)

@@ -264,7 +264,7 @@ func (p *process) awaitStatus(t *testing.T, what string, cond func(health.Status
 // If a reload is already in progress, holdfast reload reports the result of the next one.
 func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 	p := newProcess(t, startCluster(t, redistest.Options{}), "")
-	p.setFault(t, "none") // shortens verifyTimeout
+	p.setFault(t, "none") // shortens daemon.VerifyTimeout
 	p.start(t, nil)
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	p.editConfig(t, func(text string) string { return strings.Replace(text, "master: ", "master: not", 1) })
@@ -291,7 +291,7 @@ func TestReloadWithInvalidConfigKeepsOldProcess(t *testing.T) {
 	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)
 	})
-	p.setFault(t, "none") // shortens verifyTimeout
+	p.setFault(t, "none") // shortens daemon.VerifyTimeout
 	p.start(t, nil)
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)

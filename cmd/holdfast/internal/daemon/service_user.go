@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -18,12 +18,12 @@ import (
 // serviceUser is the User of deploy/holdfast.service.
 const serviceUser = "holdfast"
 
-// serviceUserWarnings returns a warning for file, and for each file that cfg names, if the service
-// cannot read it. Only root can test that, and only a configuration in the directory of the default
-// one is assumed to be for the service.
-func serviceUserWarnings(ctx context.Context, file string, cfg *config.Config) (warnings []string) {
+// ServiceUserWarnings returns a warning for file, and for each file that cfg names, if the service
+// cannot read it. Only root can test that, and only a configuration in the directory of
+// defaultFile is assumed to be for the service.
+func ServiceUserWarnings(ctx context.Context, file, defaultFile string, cfg *config.Config) (warnings []string) {
 	path, err := filepath.Abs(file)
-	if err != nil || file == "" || os.Geteuid() != 0 || filepath.Dir(path) != filepath.Dir(defaultConfigFile) {
+	if err != nil || file == "" || os.Geteuid() != 0 || filepath.Dir(path) != filepath.Dir(defaultFile) {
 		return nil
 	}
 	credential, err := lookupCredential(serviceUser)

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package main
+package daemon
 
 // becomeSubreaper does nothing, because the data path runs only on Linux.
 func becomeSubreaper() {}

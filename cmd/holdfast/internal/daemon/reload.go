@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"cmp"
@@ -24,71 +24,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
-	"holdfast/legible"
 	"holdfast/proxy"
-)
-
-// SIGHUP starts a successor: a new process that runs the binary currently on disk with the same
-// arguments. The successor reads the configuration, verifies the masters, and then takes over the
-// listening sockets and the clients. A running process is never reconfigured, and the old process
-// keeps serving until the successor does.
-
-// Kinds of messages between the two processes, in the order in which they are first sent unless
-// noted otherwise. The numbers must never change, because the processes may be different releases.
-// The successor sends msgReady or msgFailure, msgServing, and a reply to each msgClient. The
-// predecessor sends the rest.
-const (
-	msgSocket         byte = 1 // a listening socket, named by its configured address
-	msgScripts        byte = 2 // the Lua scripts of the clients, by master
-	msgReady          byte = 3 // lists the unverified masters, with reasons
-	msgTakeOver       byte = 4 // lists the virtual routers that the successor now owns
-	msgServing        byte = 5
-	msgClient         byte = 6
-	msgClientAccepted byte = 7
-	msgClientRefused  byte = 8
-	msgCommit         byte = 9  // the accepted clients now belong to the successor; see also commitAll
-	msgSummary        byte = 10 // handover statistics, sent once most clients are handed over
-	// Sent before msgScripts, keyed by master:
-	msgMasterStates byte = 11 // a masterState
-	msgServerInfos  byte = 12 // the server info of each master
-	// Sent instead of msgReady:
-	msgFailure byte = 13 // the reason why the successor exits
-)
-
-// formatRouters encodes the payload of msgTakeOver.
-func formatRouters(names []string) []byte { return []byte(strings.Join(names, "\n")) }
-
-// parseRouters decodes the payload of msgTakeOver.
-func parseRouters(payload []byte) []string { return strings.Split(string(payload), "\n") }
-
-// formatUnverified encodes the payload of msgReady. successor.expect decodes it.
-func formatUnverified(reasons map[string]string) (payload []byte) {
-	for name, reason := range reasons {
-		payload = fmt.Appendln(payload, name, legible.Line(reason))
-	}
-	return payload
-}
-
-// commitAll is the payload of the msgCommit that makes the takeover final: the predecessor will no
-// longer roll it back.
-const commitAll = "all"
-
-// healthSocketPrefix distinguishes the health server's address from listener addresses in
-// msgSocket.
-const healthSocketPrefix = "health "
-
-const (
-	// predecessorFD is a successor's descriptor for the connection to its predecessor. It is valid
-	// only if successorEnvVar is set.
-	predecessorFD   = 3
-	successorEnvVar = "HOLDFAST_SUCCESSOR"
-	pollInterval    = 100 * time.Millisecond
-)
-
-// These are variables so that tests can shorten them.
-var (
-	startTimeout = 30 * time.Second // for a successor to become ready
-	replyTimeout = 5 * time.Second  // for each later reply
 )
 
 // reloadStatus records the result of the last reload, for /status.
@@ -221,7 +157,7 @@ func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver
 		return nil, handedOver, fmt.Errorf("cannot start the new process: %w", err)
 	}
 	stopCancelHook := context.AfterFunc(ctx, func() { s.conn.Close() })
-	s.conn.SetTimeout(startTimeout)
+	s.conn.SetTimeout(StartTimeout)
 	stats := srv.group.Stats() // one snapshot, so that whatever the successor does not wait for is allowed
 	err = s.sendState(srv, srv.masterStates(stats))
 	if err == nil {
@@ -234,7 +170,7 @@ func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver
 	routersPaused := err == nil
 	if routersPaused {
 		srv.migrator.Pause() // never resumed once the successor owns the routers
-		s.conn.SetTimeout(replyTimeout)
+		s.conn.SetTimeout(ReplyTimeout)
 		owned := srv.routers.Pause()
 		err = s.conn.Send(handover.Frame{Kind: msgTakeOver, Payload: formatRouters(owned)})
 		if err == nil {
@@ -285,7 +221,7 @@ func (s *successor) handOverFirstBatch(ctx context.Context, p *proxy.Proxy) (han
 	if s.err != nil {
 		return handedOver, s.err
 	}
-	s.conn.SetTimeout(replyTimeout)
+	s.conn.SetTimeout(ReplyTimeout)
 	return handedOver, s.conn.Send(handover.Frame{Kind: msgCommit, Payload: []byte(commitAll)})
 }
 
@@ -295,7 +231,7 @@ func (s *successor) kill() {
 	s.conn.Close()
 	select {
 	case <-s.exited:
-	case <-time.After(replyTimeout):
+	case <-time.After(ReplyTimeout):
 	}
 }
 
@@ -362,7 +298,7 @@ func (s *successor) expect(kind byte, allowed map[string]string) error {
 // and the clients have stayed with this process. After an error the result is nil and no more
 // clients are transferred.
 func (s *successor) transferClients(clients []proxy.Client) []bool {
-	s.conn.SetTimeout(replyTimeout)
+	s.conn.SetTimeout(ReplyTimeout)
 	accepted, err := s.offerClients(clients)
 	if err == nil {
 		err = s.conn.Send(handover.Frame{Kind: msgCommit})
@@ -449,7 +385,7 @@ func (lc *lifecycle) reportSummary(s *successor, handedOver proxy.HandoverResult
 	lc.log.Info().Int("clients", handedOver.Clients).Dur("longest_wait_ms", handedOver.Longest).
 		Str("longest_wait", handedOver.Longest.Round(time.Microsecond).String()).Int("relays", remaining.Relays).Int("stay", stayed).
 		Dur("linger_ms", time.Duration(lc.cfg.Handover.Linger)).Str("at_most", lc.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
-	s.conn.SetTimeout(replyTimeout)
+	s.conn.SetTimeout(ReplyTimeout)
 	_ = s.sendJSON(msgSummary, health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: stayed}) // transferClients reports a broken connection
 }
 

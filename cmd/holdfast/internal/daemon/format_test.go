@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"bytes"
@@ -150,7 +150,7 @@ func protocolConstants() map[string]string {
 
 // reportSamples returns sample codes that a successor reports to the monitor process.
 func reportSamples() map[string]int {
-	return map[string]int{"serves": codeServing, "fine": exitOK, "failed": exitFailure, "misusage": exitUsage, "killed": 137}
+	return map[string]int{"serves": codeServing, "fine": exitOK, "failed": exitFailure, "misusage": 2, "killed": 137}
 }
 
 const reportedPID = 1 << 30 // larger than any real PID

@@ -1,7 +1,7 @@
 // This file wrote the golden data beside it. It compiles only in release 8f31a87, and neither
 // it nor the data follows later changes. From the root of the repository:
 //
-//	old=$(mktemp -d) data=$PWD/cmd/holdfast/testdata/8f31a87
+//	old=$(mktemp -d) data=$PWD/cmd/holdfast/internal/daemon/testdata/8f31a87
 //	git archive 8f31a87 | tar -x -C $old
 //	cp $data/generate_test.go $old/cmd/holdfast
 //	GOLDEN=$data go test -C $old -count=1 -run TestGenerate ./cmd/holdfast

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"context"
@@ -18,27 +18,14 @@ import (
 	"holdfast/sentinel"
 )
 
-// predecessor contains the connection to the old process and the state that it sends before this
+// Predecessor contains the connection to the old process and the state that it sends before this
 // process starts serving.
-type predecessor struct {
+type Predecessor struct {
 	conn        *handover.Line
 	sockets     map[string]*os.File
 	masters     map[string]masterState
 	serverInfos map[string]proxy.ServerInfo
 	scripts     map[string][]string
-}
-
-// masterState is the payload of msgMasterStates for one master. Release 8f31a87 reads only Choice,
-// and treats an empty Choice like a missing one.
-type masterState struct {
-	sentinel.Choice
-	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
-	Cursors proxy.Cursors    `json:"Cursors,omitzero"`
-
-	// What the sender lacks too, so that the successor need not wait for it. Without these fields
-	// it waits.
-	Unverified bool `json:"Unverified,omitzero"` // see unverifiedMasters
-	Unserved   bool `json:"Unserved,omitzero"`   // unverified because it is not served at all
 }
 
 // masterStates returns the state of each master, by name. stats determines which are unverified.
@@ -65,9 +52,9 @@ func (srv *server) masterStates(stats sentinel.Stats) map[string]masterState {
 	return states
 }
 
-// receiveInheritedState receives the sockets and state of the predecessor. It returns nil if this
+// ReceivePredecessor receives the sockets and state of the predecessor. It returns nil if this
 // process was not started by a reload.
-func receiveInheritedState() (*predecessor, error) {
+func ReceivePredecessor() (*Predecessor, error) {
 	if os.Getenv(successorEnvVar) == "" {
 		return nil, nil
 	}
@@ -77,8 +64,8 @@ func receiveInheritedState() (*predecessor, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn.SetTimeout(replyTimeout)
-	prev := &predecessor{conn: conn, sockets: map[string]*os.File{}}
+	conn.SetTimeout(ReplyTimeout)
+	prev := &Predecessor{conn: conn, sockets: map[string]*os.File{}}
 	for {
 		f, err := conn.Receive()
 		if err != nil {
@@ -102,9 +89,9 @@ func receiveInheritedState() (*predecessor, error) {
 	}
 }
 
-// reportFailure sends the predecessor, if there is one, the reason why this process exits without
+// ReportFailure sends the predecessor, if there is one, the reason why this process exits without
 // having served.
-func (prev *predecessor) reportFailure(reason error) {
+func (prev *Predecessor) ReportFailure(reason error) {
 	if prev != nil {
 		_ = prev.conn.Send(handover.Frame{Kind: msgFailure, Payload: []byte(strings.ReplaceAll(reason.Error(), "\n", "; "))}) // the reason is also in the log
 	}
@@ -137,7 +124,7 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 func (srv *server) awaitTakeover(ctx context.Context) error {
 	unverified := srv.awaitMasters(ctx)
 	conn := srv.predecessor.conn
-	conn.SetTimeout(replyTimeout)
+	conn.SetTimeout(ReplyTimeout)
 	if err := conn.Send(handover.Frame{Kind: msgReady, Payload: formatUnverified(unverified)}); err != nil {
 		return err
 	}

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"encoding/binary"
@@ -21,7 +21,7 @@ func TestSuccessorReportsExitCodeToMonitor(t *testing.T) {
 	if code := l.finish(nil, exitOK); code != exitOK {
 		t.Errorf("finish() = %d, want 0", code)
 	}
-	if err := r.SetReadDeadline(time.Now().Add(testTimeout)); err != nil {
+	if err := r.SetReadDeadline(time.Now().Add(30 * time.Second)); err != nil {
 		t.Fatal(err)
 	}
 	var report [8]byte

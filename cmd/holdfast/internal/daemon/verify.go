@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"cmp"
@@ -13,9 +13,9 @@ import (
 // A successor must serve everything that its predecessor serves, and every master that is new in the
 // configuration. This file decides how long it waits for that.
 
-// verifyTimeout is how long a successor tries to verify the masters before it reports those that
+// VerifyTimeout is how long a successor tries to verify the masters before it reports those that
 // are still unverified.
-var verifyTimeout = 10 * time.Second // tests change it
+var VerifyTimeout = 10 * time.Second // tests change it
 
 // unverifiedMasters returns, by name and with the reason, the masters that this process cannot
 // serve or on which its own login is refused or missing. It also includes unavailable replicas of
@@ -37,7 +37,7 @@ func unverifiedMasters(cfg *config.Config, st sentinel.Stats) map[string]string 
 	return names
 }
 
-// awaitMasters waits until this process has verified what it must, at most for verifyTimeout. It
+// awaitMasters waits until this process has verified what it must, at most for VerifyTimeout. It
 // returns the masters that remain unverified.
 func (srv *server) awaitMasters(ctx context.Context) map[string]string {
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
@@ -49,7 +49,7 @@ func (srv *server) awaitMasters(ctx context.Context) map[string]string {
 		for name := range unverified {
 			waiting = waiting || shouldWait(stats, name, srv.predecessor.masters[name], triedSentinels)
 		}
-		if !waiting || elapsed >= verifyTimeout || ctx.Err() != nil {
+		if !waiting || elapsed >= VerifyTimeout || ctx.Err() != nil {
 			return unverified
 		}
 	}
