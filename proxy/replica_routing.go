@@ -89,11 +89,9 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 	if batch.count == 0 {
 		return false
 	}
-	var r *replicaConn
-	if s.readPos.Position != replication.Unknown {
-		r = l.pickReplica(s)
-	}
-	if s.readPos.wantsOffset = r == nil; r == nil {
+	r := l.replicaPoolFor(s).pick(s, l.now)
+	s.readPos.wantsOffset = r == nil
+	if r == nil {
 		return false
 	}
 	b := popOrNew(&l.freeBatches)
@@ -160,23 +158,29 @@ func (l *loop) parseReadBatch(s *session, buf []byte) (batch readBatch, end int)
 	return batch, end
 }
 
-// canServeWithoutMaster reports whether to keep reading from a client while there is no master,
-// because a replica may serve it. Once one command is held for the master, all later ones are held
-// too.
-func (l *loop) canServeWithoutMaster(s *session) bool {
-	if !s.listener.readsReplicas || s.backend.view.Serving() || (s.phase == phaseWaiting || s.phase == phaseDialing) && s.in.scanned < len(s.in.buf) {
-		return false
-	}
-	return s.canUseReplica() && s.readPos.Position != replication.Unknown && l.pickReplica(s) != nil
+// canReadWithoutMaster reports whether a client may try a replica while no master is serving.
+func (s *session) canReadWithoutMaster() bool {
+	return s.listener.readsReplicas && !s.backend.view.Serving() && s.canUseReplica() && s.readPos.Position != replication.Unknown
 }
 
-// pickReplica returns the connection for a client's next batch, or nil if the batch must go to the
-// master. It only considers replicas that have probably reached the client's read position. Among
-// equally preferred ones, it picks one that is already being written to in this round, then the
-// least loaded.
-func (l *loop) pickReplica(s *session) (best *replicaConn) {
+// canServeWithoutMaster reports whether a replica can serve the client's next input. Once one
+// command is held for the master, all later ones are held too.
+func (l *loop) canServeWithoutMaster(s *session) bool {
+	if !s.canReadWithoutMaster() || s.backend.replicaPools[replicaPoolKey{sessionKey(s), s.listener}].pick(s, l.now) == nil {
+		return false
+	}
+	if s.phase == phaseIdle || !s.in.hasUnparsed() {
+		return true
+	}
+	batch, _ := l.parseReadBatch(s, s.in.buf)
+	return batch.count > 0
+}
+
+// replicaPoolFor returns the client's pool, after refreshing it if that is due. It returns nil if
+// the client's reads must go to the master.
+func (l *loop) replicaPoolFor(s *session) *replicaPool {
 	backend := s.backend
-	if backend.view.Serving() && backend.replID == 0 && s.listener.cfg.Consistency == config.BySession {
+	if s.readPos.Position == replication.Unknown || backend.view.Serving() && backend.replID == 0 && s.listener.cfg.Consistency == config.BySession {
 		return nil
 	}
 	k := replicaPoolKey{sessionKey(s), s.listener}
@@ -185,12 +189,24 @@ func (l *loop) pickReplica(s *session) (best *replicaConn) {
 		pool = &replicaPool{}
 		backend.replicaPools[k] = pool
 	}
-	if pool.lastUsedAt = l.now; l.now.Sub(pool.refreshedAt) >= replicaRefreshInterval {
+	pool.lastUsedAt = l.now
+	if l.now.Sub(pool.refreshedAt) >= replicaRefreshInterval {
 		pool.refreshedAt = l.now
 		l.refreshReplicaPool(s, pool, k)
 	}
+	return pool
+}
+
+// pick returns the connection for a client's next batch, or nil if the batch must go to the master.
+// It only considers replicas that have probably reached the client's read position. Among equally
+// preferred ones, it picks one that is already being written to in this round, then the least
+// loaded. pool may be nil.
+func (pool *replicaPool) pick(s *session, now time.Time) (best *replicaConn) {
+	if pool == nil {
+		return nil
+	}
 	for _, r := range pool.conns {
-		if r.isReady(l.now) && (r.allowStale || r.isLikelyCaughtUp(s, l.now)) && r.isBetterThan(best) {
+		if r.isReady(now) && (r.allowStale || r.isLikelyCaughtUp(s, now)) && r.isBetterThan(best) {
 			best = r
 		}
 	}
@@ -337,7 +353,7 @@ func (l *loop) retryAllHeld(backend *backend) {
 
 // retryHeld sends the commands of a held client to a replica, if one can serve them now.
 func (l *loop) retryHeld(s *session) {
-	if !s.listener.readsReplicas || s.backend.view.Serving() || !s.canUseReplica() || s.readPos.Position == replication.Unknown || l.pickReplica(s) == nil {
+	if !s.canReadWithoutMaster() || l.replicaPoolFor(s).pick(s, l.now) == nil {
 		return
 	}
 	buf := s.in.buf

@@ -27,6 +27,14 @@ type clientInput struct {
 	eof         bool // all input has been read
 }
 
+// hasUnparsed reports whether buf has input that can be handled without reading more.
+func (in *clientInput) hasUnparsed() bool {
+	return in.scanned < len(in.buf) || in.partial == partialDeferred
+}
+
+// hasMore reports whether there is, or may be, input to handle.
+func (in *clientInput) hasMore() bool { return in.mayHaveMore || in.hasUnparsed() }
+
 // setEOF records that no more input will arrive.
 func (in *clientInput) setEOF() { in.eof, in.mayHaveMore = true, false }
 

@@ -1,0 +1,118 @@
+package proxy
+
+import "time"
+
+// waitReason is what keeps a session from handling more input.
+//
+// To add a reason, add a constant here and a case to blockedOn. The case returns when to look at the
+// session again, and advance takes care of the rest.
+type waitReason uint8
+
+const (
+	waitInput    waitReason = iota // the client's next command; earlier ones may be in flight
+	notBlocked                     // nothing: it has more input, and continues in the next round
+	waitReplies                    // the replies to earlier commands, or the result of a lookup of clients
+	waitReplica                    // the replies from a replica
+	waitClient                     // the client, which must read its replies
+	waitSocket                     // room in its upstream's socket
+	waitHandover                   // another process, which will read its input
+
+	// For the remaining reasons, commands are held and expire; see updateHold.
+
+	waitMaster     // a serving View
+	waitUpstream   // a connection: a dial, a backoff, an auth probe, a lease or its turn in a pool
+	waitRetry      // the delay before refused commands are resent
+	waitCloseCause // the tracker, which finds out why the node closed its upstream
+)
+
+func (r waitReason) holdsCommands() bool { return r >= waitMaster }
+
+// blockedOn returns what the session waits for, and until when. It changes nothing, and the first
+// case that applies wins.
+//
+// until is zero if an event of the session's own ends the wait, such as input or a reply. It is
+// l.now to look again at every tick.
+func (l *loop) blockedOn(s *session) (reason waitReason, until time.Time) {
+	var noDeadline time.Time
+	u, p := s.upstream, s.pending
+	switch {
+	case s.awaitsOnlyInput():
+		return waitInput, noDeadline
+	case s.closure.closing:
+		return waitClient, noDeadline
+	case s.readPos.batch != nil:
+		return waitReplica, noDeadline
+	case s.phase == phaseRetryWait:
+		return waitRetry, l.now
+	case u != nil && u.state == upstreamClosedByNode:
+		return waitCloseCause, l.now
+	case u != nil && u.state >= upstreamDraining && s.backend.view.Serving() && p.CurrentFullySent():
+		return waitReplies, noDeadline // it gets a new upstream after them
+	case l.needsUpstream(s) && s.backend.view.Serving():
+		return waitUpstream, l.now
+	case l.needsUpstream(s):
+		return waitMaster, l.now
+	case s.in.stalled || p.HasRetries():
+		return waitReplies, noDeadline
+	case len(s.out.buf) > l.proxy.maxClientOutput():
+		return waitClient, noDeadline
+	case s.isQuiescing(l.now):
+		return waitHandover, s.closure.quiesceStartedAt.Add(quiesceTimeout)
+	case u != nil && u.writeBlocked && !s.in.abort.active():
+		return waitSocket, l.now
+	case p != nil && l.isWindowFull(s):
+		return waitReplies, noDeadline
+	}
+	return notBlocked, noDeadline
+}
+
+// awaitsOnlyInput reports whether the session has no input, and has an upstream if it needs one.
+func (s *session) awaitsOnlyInput() bool {
+	switch {
+	case s.in.hasMore():
+		return false
+	case s.phase == phaseAttached:
+		return s.upstream.usable() && !s.pending.HasRetries()
+	}
+	return s.phase == phaseIdle && s.pending == nil && !s.state.ReceivesPushes()
+}
+
+// needsUpstream reports whether the session cannot continue before it has a usable upstream.
+func (l *loop) needsUpstream(s *session) bool {
+	switch {
+	case s.upstream != nil && s.upstream.usable():
+		return false
+	case s.pending != nil || !s.in.hasMore():
+		return true
+	case s.in.abort.active() || !s.auth.authenticated: // holdfast answers
+		return false
+	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.backend.view.Serving():
+		return s.needsAuthProbe() // the next command decides which upstream it needs, if any
+	}
+	return !l.canServeWithoutMaster(s)
+}
+
+// isWindowFull reports whether a session with pending commands must get replies before it sends
+// more.
+func (l *loop) isWindowFull(s *session) bool {
+	sh := s.sharedState()
+	switch {
+	case sh == nil:
+		return s.pending.Len() >= maxInFlight
+	case s.in.hasUnparsed() && s.pending.Len() > maxSharedInFlight/2: // resuming copies the buffered input, so it should be rare
+		return true
+	}
+	return s.pending.Len() >= maxSharedInFlight || l.isSlowClient(s) || sh.hasWaiter()
+}
+
+// hasHeldCommand reports whether the session has a command that hold.max_wait applies to. Clients
+// that only receive messages wait without a time limit.
+func (s *session) hasHeldCommand(reason waitReason) bool {
+	switch u := s.upstream; {
+	case !reason.holdsCommands() || s.midReply() || u != nil && s.listener.tunnel:
+		return false
+	case u != nil && s.pending.CurrentFullySent():
+		return s.hasUnsentInput() // behind replies that a frozen master may never send
+	}
+	return s.pending != nil || s.in.hasMore() && !s.in.abort.active()
+}
