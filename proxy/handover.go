@@ -30,9 +30,10 @@ const (
 )
 
 // isQuiescing reports whether the session is waiting to be handed over as soon as it has nothing in
-// flight. Its socket is not read in the meantime, so new input is left for the new process.
+// flight. Its socket is not read in the meantime, so new input is left for the new process. A
+// session that needs more input to become quiescent is still read.
 func (s *session) isQuiescing(now time.Time) bool {
-	return !s.closure.quiesceStartedAt.IsZero() && !s.has(outHalfCommand) && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
+	return !s.closure.quiesceStartedAt.IsZero() && !s.has(outHalfCommand|outAbort) && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
 }
 
 // ListenerFiles returns a duplicate of each listening socket, by configured address. The caller

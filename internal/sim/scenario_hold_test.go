@@ -304,3 +304,21 @@ func TestNoReplicasRetryIsDelayedOnNewUpstream(t *testing.T) {
 		s.require(len(sent()) >= 2 && len(sent()) <= 5, "BLPOP was sent %d times in 200ms, want every 50ms", len(sent()))
 	}, withMaxWait(2*time.Second))
 }
+
+// A client cannot be handed over before its refused pipeline ends, so a reload keeps reading it.
+func TestRefusedPipelineIsAnsweredDuringReload(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, old := s.dialMany(1)[0], s.process()
+		s.killMaster()
+		c.send("MULTI")
+		c.sendRaw("*1\r\n")
+		c.expect("-MASTERDOWN no master ")
+		s.reload(s.holdfasts[0], 1)
+		s.await("the new process", func() bool { return s.process() != old })
+		c.expectNoReply(tick)
+		start := s.net.Now()
+		c.sendRaw("$4\r\nEXEC\r\n")
+		c.expect("-")
+		s.expectTimeout(start, 0)
+	}, withMaxWait(time.Second))
+}
