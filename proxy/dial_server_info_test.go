@@ -97,6 +97,33 @@ func TestServerInfoIsLoadedAfterBusyNode(t *testing.T) {
 	}
 }
 
+// A node refuses SCRIPT LOAD while it loads its data, which the probe does not see if it cannot log
+// in. No command may reach the node before the scripts.
+func TestScriptsAreLoadedAfterLoadingNode(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t)
+	a.Handle("EVAL", redistest.OK)
+	var attempts atomic.Int32
+	b.Handle("COMMAND", func(c *redistest.Conn, _ []string) { c.WriteRaw([]byte(array(commandRow("get", "+readonly")))) })
+	b.Handle("SCRIPT", func(c *redistest.Conn, _ []string) {
+		if attempts.Add(1) == 1 {
+			c.WriteError("LOADING Redis is loading the dataset in memory")
+			return
+		}
+		c.WriteRaw([]byte(bulk("sha")))
+	})
+	b.Handle("EVALSHA", func(c *redistest.Conn, args []string) {
+		if attempts.Load() < 2 {
+			c.WriteError("NOSCRIPT No matching script")
+			return
+		}
+		redistest.OK(c, args)
+	})
+	c := env.dial()
+	c.doExpect(ok, "EVAL", "return 1", "0")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "EVALSHA", "sha", "0")
+}
+
 // A client may be migrated with its upstream, so the new process needs a command table before its
 // first handshake, even if the old one was about to load the table again.
 func TestOutdatedCommandTableIsInherited(t *testing.T) {

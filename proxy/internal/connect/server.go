@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -180,6 +181,9 @@ func (h *handshake) fetchServerInfo() (denied bool, err error) {
 		reply, err := h.Next()
 		if err != nil {
 			return false, err
+		}
+		if bytes.HasPrefix(reply, []byte("-LOADING ")) { // on this connection, EVALSHA would fail once the data is loaded
+			return false, fmt.Errorf("the node is loading its data set (%w)", ErrTransient)
 		}
 		denied = denied || bytes.HasPrefix(reply, []byte("-NOPERM"))
 		busy = busy || bytes.HasPrefix(reply, []byte("-BUSY "))
