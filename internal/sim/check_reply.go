@@ -194,12 +194,8 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 	case "BUSY":
 		return because(writesPaused)
 	case "NOSCRIPT":
-		// Without a run ID, the probe could not log in, and so did not wait until the data was loaded.
-		if p := c.holdfast.current; !cmd.restartUnnoticed && p.view().RunID == "" && w.disturbed(nodeKilled, p.startedAt) && w.disturbed(passwordChanged, p.startedAt) {
-			w.expect(loadingMasterLacksScripts, "error-NOSCRIPT", "%v gets %s", cmd, shorten(frame, 200))
-			return true
-		}
-		return cmd.restartUnnoticed && because(nodeKilled)
+		// A probe that the node refuses does not notice its restart.
+		return cmd.restartUnnoticed && because(nodeKilled|nodeFull|passwordChanged)
 	case "WRONGPASS", "NOAUTH":
 		return c.passwordChanged() || c.unauthenticated
 	case "EXECABORT":

@@ -222,7 +222,7 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()
-			cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != "" && v.RunID != n.RunID()
+			cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
 		}
 		if p.serving && p.reconnectedAt < p.changedAt {
 			p.reconnectedAt = w.net.Now()

@@ -12,16 +12,15 @@ import (
 type knownFault string
 
 const (
-	silentReplicaCounts       knownFault = "silent-replica-counts-as-connected"
-	distantReplicaIsIgnored   knownFault = "distant-replica-does-not-confirm"
-	preferredReplicaLacks     knownFault = "preferred-replica-lacks-confirmed-write"
-	fullMasterRestartsWait    knownFault = "full-master-restarts-wait"
-	newProcessInMinority      knownFault = "new-process-serves-on-minority-side"
-	poolReadsOldData          knownFault = "other-connection-reads-old-data"
-	newProcessLacksGrace      knownFault = "new-process-misses-promotion"
-	loadingMasterLacksScripts knownFault = "loading-master-lacks-scripts"
-	fullMasterCutsReply       knownFault = "full-master-cuts-reply"
-	promotedReplicaServes     knownFault = "promoted-replica-keeps-serving"
+	silentReplicaCounts     knownFault = "silent-replica-counts-as-connected"
+	distantReplicaIsIgnored knownFault = "distant-replica-does-not-confirm"
+	preferredReplicaLacks   knownFault = "preferred-replica-lacks-confirmed-write"
+	fullMasterRestartsWait  knownFault = "full-master-restarts-wait"
+	newProcessInMinority    knownFault = "new-process-serves-on-minority-side"
+	poolReadsOldData        knownFault = "other-connection-reads-old-data"
+	newProcessLacksGrace    knownFault = "new-process-misses-promotion"
+	fullMasterCutsReply     knownFault = "full-master-cuts-reply"
+	promotedReplicaServes   knownFault = "promoted-replica-keeps-serving"
 )
 
 // expect reports a violation that a known fault causes, once for each seed.

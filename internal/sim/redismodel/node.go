@@ -71,6 +71,9 @@ func (n *Node) Addr() string { return n.addr }
 // RunID returns run_id, which is new at each start.
 func (n *Node) RunID() string { return n.runID }
 
+// StartedAt returns the time of the last start.
+func (n *Node) StartedAt() time.Duration { return n.startedAt }
+
 // Running reports whether the process exists.
 func (n *Node) Running() bool { return !n.killed }
 
