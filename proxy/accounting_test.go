@@ -54,7 +54,7 @@ func (l *loop) accounting() (acct loopAccounting) {
 		}
 		acct.sessions++
 		acct.outputBytes += s.out.size()
-		if !s.wait.since.IsZero() {
+		if s.isHolding() {
 			acct.waiting++
 		}
 		if s.pending != nil && !s.listener.tunnel {

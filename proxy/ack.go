@@ -156,9 +156,6 @@ func (l *loop) sendAckRequests() {
 			} else if acks.startRequest(l.now) {
 				l.sendAckRequest(acks)
 			}
-			if acks.requestInFlight() || len(acks.sessions) > 0 || acks.shouldPoll(l.now) {
-				l.scheduleTick(tickInterval)
-			}
 		}
 	}
 }

@@ -68,7 +68,6 @@ func (l *loop) bufferUnconfirmed(s *session, reply []byte) {
 	q.buf = append(q.buf, reply...)
 	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: s.upstream.view, requestSeq: acks.requestSeq + 1, replicas: s.listener.requiredReplicas(s.upstream.view), repliedAt: l.now, effect: s.out.replyEffect})
 	l.outputBytes += len(reply) + unconfirmedWriteSize
-	l.scheduleScan()
 }
 
 // releaseConfirmed sends each client its output up to the first write that is neither confirmed nor

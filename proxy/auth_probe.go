@@ -81,7 +81,6 @@ func (l *loop) sendAuthProbe(backend *backend) {
 		backend.spares.remove(u)
 		if n, _ := l.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
 			probe.upstream = u
-			l.scheduleScan()
 			return
 		}
 		l.closeUpstream(u)
@@ -158,9 +157,7 @@ func (l *loop) resumeAfterAuthProbe(s *session, loginRequired bool) {
 	case s.pending != nil || s.state.ReceivesPushes():
 		l.tryAttach(s)
 	default:
-		s.setPhase(phaseIdle)
-		l.finishWaiting(s)
-		l.scheduleRead(s)
+		l.setPhase(s, phaseIdle)
 	}
 }
 

@@ -147,7 +147,8 @@ func (l *loop) startClientLookup(s *session, ids []uint64, needsExclusive bool) 
 					lookup.nodeIDs[id] = nodeID
 				}
 				if lookup.pendingLoops--; lookup.pendingLoops == 0 && s.clientRefs.lookup == lookup && s.phase != phaseClosed {
-					l.unstall(s)
+					s.in.stalled = false
+					l.wake(s)
 				}
 			})
 		}

@@ -100,7 +100,7 @@ func (l *loop) finishPoolSwitch(s *session) {
 // refuseSelect answers a session's SELECT with the error that the node returned for the SELECT in
 // the handshake of a new upstream.
 func (l *loop) refuseSelect(s *session, reply string) {
-	s.setPhase(phaseIdle)
+	l.setPhase(s, phaseIdle)
 	s.pending.Pop()
 	s.backend.countAnswered(s, 1)
 	if l.sendLocalReply(s, reply+"\r\n") {

@@ -126,7 +126,7 @@ func (l *loop) startQueuedDials() {
 		case req.session != nil && !req.stillWanted():
 			l.finishPriorityDial(req)
 		case req.session != nil && req.view != req.backend.view:
-			req.session.setPhase(phaseWaiting)
+			l.setPhase(req.session, phaseWaiting)
 			l.tryAttach(req.session)
 		case !l.reserveFD(req):
 			l.activeDials++
@@ -222,14 +222,12 @@ func (l *loop) onDialError(req dialRequest, err error) {
 	req.backend.master.tracker.Doubt(req.view, reason)
 	req.backend.backoff = min(max(2*req.backend.backoff, minBackoff), maxBackoff)
 	req.backend.nextDialAt = l.now.Add(req.backend.backoff)
-	l.scheduleScan()
 }
 
 // rejectWaitersAsBusy sends the node's BUSY error to the waiting sessions. They would get the same
 // error on a direct connection.
 func (l *loop) rejectWaitersAsBusy(req dialRequest) {
 	req.backend.nextDialAt = l.now.Add(minBackoff)
-	l.scheduleScan()
 	waiters := []*session{req.session}
 	if req.pool != nil {
 		waiters, req.pool.waiters = req.pool.waiters, nil

@@ -14,7 +14,6 @@ const slotReservationTime = time.Second
 // onNodeFull handles connect.ErrNodeFull. A session that needs an exclusive upstream retries later. For a
 // shared upstream, a slot is freed.
 func (l *loop) onNodeFull(req dialRequest) {
-	l.scheduleScan()
 	if req.session != nil {
 		req.session.wait.notBefore = l.now.Add(maxBackoff)
 		return

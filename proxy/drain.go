@@ -37,6 +37,7 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 	p.forEachSession(func(l *loop, s *session) {
 		if s.closure.drain == drainAwaited {
 			s.closure.drain = drainCloseWhenIdle
+			l.wake(s)
 			l.sendMovingPush(s, movingPush)
 		}
 	})
@@ -55,12 +56,9 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 func (p *Proxy) awaitStragglers(deadline time.Time) bool {
 	for delay := time.Millisecond; ; delay = min(2*delay, tickInterval) {
 		remaining := false
-		p.forEachSession(func(l *loop, s *session) {
+		p.forEachSession(func(_ *loop, s *session) {
 			s.updateDrainState()
 			remaining = remaining || s.delaysDrain()
-			if l.shouldCloseWhenIdle(s) {
-				l.scheduleScan()
-			}
 		})
 		if !remaining || !time.Now().Before(deadline) {
 			return !remaining
@@ -98,10 +96,10 @@ func (l *loop) shouldCloseWhenIdle(s *session) bool {
 // drain starts the second phase. Each session is closed as soon as it is idle, or at the deadline.
 func (l *loop) drain(deadline time.Time, movingPush []byte) {
 	l.draining, l.drainDeadline = true, deadline
-	l.scheduleScan()
 	for s := range l.allSessions() {
 		l.sendMovingPush(s, movingPush)
 		l.closeIfIdle(s)
+		l.wake(s)
 	}
 	l.unblockClients()
 }
@@ -134,7 +132,7 @@ func (s *session) isOnlyBlocking() bool {
 // isIdle reports whether a drain may close the session. A subscriber counts as idle. This is
 // independent of phaseIdle.
 func (s *session) isIdle() bool {
-	return !s.listener.tunnel && !s.has(blocksIdle) && s.wait.since.IsZero()
+	return !s.listener.tunnel && !s.has(blocksIdle)
 }
 
 // closeAll closes all sessions and relays. It is called at the drain deadline.

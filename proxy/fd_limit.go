@@ -249,7 +249,6 @@ func (f *fdAccounting) closeSpares(now time.Time) {
 // onFDExhausted handles a dial that got no descriptor. Its clients retry later. If any have waited
 // too long, one of them is closed, which frees a descriptor for the others.
 func (l *loop) onFDExhausted(req dialRequest) {
-	l.scheduleScan()
 	waiters := []*session{req.session}
 	if req.pool != nil {
 		waiters = req.pool.waiters
@@ -274,10 +273,7 @@ func (l *loop) onFDExhausted(req dialRequest) {
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		s.wait.pool = nil
 		l.sendLocalReply(s, textMaxClients)
-		l.cancelWaiting(s)
-		l.discardInput(s) // closing with unread data would reset the connection
-		l.closeAfterFlush(s, closeMaxClients)
-		l.dropPending(s)
+		l.discardInputAndClose(s, closeMaxClients)
 	}
 }
 

@@ -63,9 +63,9 @@ func droppedFields(s *session) []any {
 		// The receiver scans the input again.
 		&s.in.scanned, &s.in.scanner,
 		// Event loop bookkeeping.
-		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.in.scheduled, &s.traffic,
-		&s.wait.notBefore, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
-		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued, &s.membership.parked,
+		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
+		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.notBefore, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
+		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued,
 		// Only set while a reply is handled, or while the session closes.
 		&s.out.needsAck, &s.out.replyEffect, &s.closure.reason,
 		// Drain and handover state of the old process.

@@ -210,9 +210,7 @@ func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 		switch elapsed := l.now.Sub(s.closure.quiesceStartedAt); {
 		case elapsed <= quiesceTimeout:
 			quiescing++
-		case elapsed <= quiesceRetryInterval:
-			l.scheduleRead(s) // quiescing timed out; resume reading
-		case quiescing < handoverBatchSize:
+		case elapsed > quiesceRetryInterval && quiescing < handoverBatchSize:
 			s.closure.quiesceStartedAt = l.now
 			quiescing++
 		}

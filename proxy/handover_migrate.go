@@ -92,7 +92,7 @@ func (l *loop) cancelQuiescing() {
 	for s := range l.allSessions() {
 		if !s.closure.quiesceStartedAt.IsZero() {
 			s.closure.quiesceStartedAt = time.Time{}
-			l.scheduleRead(s)
+			l.wake(s)
 		}
 	}
 }

@@ -91,7 +91,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.attempts, s.pin.remaining, s.pin.remainingReason
-	if !s.wait.since.IsZero() {
+	if s.isHolding() {
 		snap.Waited = int64(l.now.Sub(s.wait.since))
 	}
 	if u := s.lastSend.writeUpstream; u != nil {
@@ -279,13 +279,14 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	if snap.WriteLocation >= snapshot.WroteOnOther {
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: viewOf(snap.WriteTarget, s.backend.view)}, snap.WriteLocation == snapshot.WroteOnBoth
 	}
-	if s.phase == phaseIdle && (s.pending != nil || s.state.ReceivesPushes()) {
+	if s.pending != nil || s.state.ReceivesPushes() || snap.Waited > 0 {
 		l.requestUpstream(s)
 	}
+	if snap.Waited > 0 {
+		l.startHold(s, l.now.Add(-time.Duration(snap.Waited)))
+	}
 	if l.sendSyntheticReplies(s) {
-		l.resumeWait(s, time.Duration(snap.Waited))
 		l.flush(s)
-		l.scheduleRead(s)
 	}
 	return s
 }

@@ -1,167 +1,64 @@
 package proxy
 
 import (
-	"context"
 	"time"
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
-	"holdfast/proxy/internal/sys"
-	"holdfast/sentinel"
 )
 
-// A session that needs an upstream and has none waits. It is held if it waits for a master, and not
-// merely for a connection to one. Its input is not parsed; it stays in the socket or in the
-// session's backlog. While any session is waiting, every tick scans for sessions that have waited
-// too long.
+// A command is held while it waits for a master or for a connection to one. It is not parsed, and
+// stays in the socket or in the session's backlog. It expires after hold.max_wait.
 
-// requestUpstream attaches a session to an upstream, or makes it wait for one.
-func (l *loop) requestUpstream(s *session) {
-	if s.phase != phaseIdle || s.closure.closing {
-		return
+// isHolding reports whether the session's hold timer runs.
+func (s *session) isHolding() bool { return !s.wait.since.IsZero() }
+
+// updateHold runs the hold timer for as long as the session has a held command.
+func (l *loop) updateHold(s *session, reason waitReason) {
+	switch {
+	case s.hasHeldCommand(reason):
+		l.startHold(s, l.now)
+	case !s.isHolding():
+	case s.backend.view.Serving() && s.wait.reason != waitRetry:
+		l.finishHold(s)
+	default: // the commands are being retried, or there were none
+		l.cancelHold(s)
 	}
-	if s.usesSharedPool() && l.mayAttach(s) && l.joinSharedPool(s) {
-		return
-	}
-	s.setPhase(phaseWaiting)
-	l.startWaiting(s)
-	l.tryAttach(s)
 }
 
-// startWaiting starts the wait timer if the client has something to send. Clients that only receive
-// messages wait without a time limit.
-func (l *loop) startWaiting(s *session) {
-	if s.wait.since.IsZero() && (s.pending != nil || !s.in.abort.active() && (s.in.mayHaveMore || len(s.in.buf) > 0)) {
-		s.wait.since = l.now
-		l.startStopwatch(s)
+// startHold starts the hold timer, unless it is running, and counts the bytes that are held.
+func (l *loop) startHold(s *session, since time.Time) {
+	if !s.isHolding() {
+		s.wait.since = since
 		s.backend.master.waiting.Add(1)
-		s.wait.heldBytes = len(s.in.buf)
-		if s.pending != nil {
-			s.wait.heldBytes += len(s.pending.Bytes())
-		}
-		l.heldBytes += s.wait.heldBytes
+		l.startStopwatch(s)
 	}
-	l.scheduleScan()
+	l.heldBytes -= s.wait.heldBytes
+	s.wait.heldBytes = len(s.in.buf)
+	if s.pending != nil {
+		s.wait.heldBytes += len(s.pending.Bytes())
+	}
+	l.heldBytes += s.wait.heldBytes
 }
 
-// resumeWait restarts the wait timer of a session, counting the time that it has already waited in
-// another process.
-func (l *loop) resumeWait(s *session, waited time.Duration) {
-	if waited <= 0 {
-		return
-	}
-	l.requestUpstream(s)
-	if l.startWaitingIfSuspended(s); !s.wait.since.IsZero() {
-		s.wait.since = l.now.Add(-waited)
-	}
-}
-
-// finishWaiting stops the wait timer. The wait is recorded as a hold if it was caused by a View
-// that was not serving, and not merely by a missing connection.
-func (l *loop) finishWaiting(s *session) {
-	if s.wait.since.IsZero() {
-		return
-	}
-	if v := s.backend.view; !v.Serving() || v.Since.After(s.wait.since) || s.backend.master.inFailover.Load() {
+// finishHold stops the hold timer. The hold is counted if it was caused by a View that was not
+// serving, and not merely by a missing connection.
+func (l *loop) finishHold(s *session) {
+	if v := s.backend.view; s.isHolding() && (!v.Serving() || v.Since.After(s.wait.since) || s.backend.master.inFailover.Load()) {
 		s.backend.counters.holdDurations.Add(l.now.Sub(s.wait.since))
 		if s.upstream != nil && s.upstream.usable() && !s.in.abort.active() {
 			l.warnOfDuplicateWrites(s)
 		}
 	}
-	l.cancelWaiting(s)
+	l.cancelHold(s)
 }
 
-// cancelWaiting stops the wait timer without recording the wait.
-func (l *loop) cancelWaiting(s *session) {
-	if !s.wait.since.IsZero() {
+// cancelHold stops the hold timer without counting the hold.
+func (l *loop) cancelHold(s *session) {
+	if s.isHolding() {
 		l.heldBytes -= s.wait.heldBytes
 		s.wait.since, s.wait.heldBytes = time.Time{}, 0
 		s.backend.master.waiting.Add(-1)
-	}
-}
-
-// cancelWaitingIfNoInput stops the wait timer if no command is left to wait, so that the next one
-// gets the whole hold.max_wait. It is called whenever a client's input has been read.
-func (l *loop) cancelWaitingIfNoInput(s *session) {
-	if !s.wait.since.IsZero() && s.pending == nil && s.readPos.batch == nil && !s.in.mayHaveMore && !s.hasUnsentInput() {
-		l.cancelWaiting(s)
-	}
-}
-
-// backOff delays the next attempt of a session that the node refused. Other sessions are not
-// delayed, because the refusal may be specific to this client.
-func (l *loop) backOff(s *session) {
-	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
-	s.wait.attempts++
-}
-
-// scheduleScan schedules a tick that scans the waiting sessions.
-func (l *loop) scheduleScan() {
-	l.scanScheduled = true
-	l.scheduleTick(tickInterval)
-}
-
-// tick runs the loop's periodic checks and, if a scan is scheduled, visits all waiting sessions.
-func (l *loop) tick() {
-	l.tickScheduled = false
-	if l.draining {
-		l.scheduleScan()
-		if l.now.After(l.drainDeadline) {
-			l.closeAll()
-			return
-		}
-	}
-	for _, backend := range l.backends {
-		l.pruneSpares(backend, false)
-		l.closeIdleReplicaPools(backend)
-		l.expireAcks(backend)
-		l.checkAuthProbeStall(backend)
-	}
-	l.checkWatched()
-	l.checkStalledReplicas()
-	if !l.scanScheduled {
-		return
-	}
-	l.scanScheduled = false
-	for s := range l.allSessions() {
-		if l.shouldCloseWhenIdle(s) && l.closeIfIdle(s) {
-			continue
-		}
-		if s.hasInterruptedReply() {
-			l.scheduleScan()
-			if !s.upstream.throttled && l.now.Sub(s.upstream.lastReadAt) >= max(l.waitTimeout(s), l.proxy.nodeTimeout) {
-				l.closeSession(s, closePartialReply)
-				continue
-			}
-		}
-		if l.wantsBacklog(s) {
-			l.scheduleRead(s)
-		}
-		if !s.isWaiting() && !s.out.writeClosed {
-			continue
-		}
-		l.scheduleScan()
-		if s.in.peerClosed && s.isHeld() || s.out.writeClosed && l.writeClosedExpired(s) {
-			l.dropDisconnected(s)
-			continue
-		}
-		switch {
-		case s.phase == phaseWaiting:
-			l.retryHeld(s)
-			l.attachOrIdle(s)
-		case s.upstream != nil && s.upstream.state == upstreamClosedByNode:
-			l.closeOrReconnect(s.upstream)
-			continue
-		case s.phase == phaseRetryWait && !l.now.Before(s.wait.notBefore):
-			l.resumeAfterRetryDelay(s)
-		}
-		if !s.wait.since.IsZero() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) {
-			l.rejectWaiting(s, inflight.ReplyHoldExpired)
-		}
-	}
-	l.unblockClients()
-	if l.heldBytes > l.proxy.maxHeldBytes {
-		l.enforceHoldLimit()
 	}
 }
 
@@ -178,7 +75,6 @@ func (l *loop) dropDisconnected(s *session) {
 // discardInputAndClose closes a session after flushing the replies that it already has. None of its
 // remaining commands is executed.
 func (l *loop) discardInputAndClose(s *session, reason closeReason) {
-	l.cancelWaiting(s)
 	l.discardInput(s) // closing a socket with unread data resets it and drops unsent output
 	l.closeAfterFlush(s, reason)
 	l.dropPending(s)
@@ -215,29 +111,6 @@ func (l *loop) waitTimeout(s *session) time.Duration {
 	return max(s.listener.maxWait(), l.proxy.nodeTimeout)
 }
 
-// attachOrIdle retries attaching the session, or makes it idle if the command that needed an
-// upstream has expired.
-func (l *loop) attachOrIdle(s *session) {
-	if !s.wait.since.IsZero() || s.listener.tunnel || s.state.ReceivesPushes() {
-		l.tryAttach(s)
-		return
-	}
-	s.setPhase(phaseIdle)
-	s.tryUnpin()
-}
-
-// isWaiting reports whether the session is waiting for an upstream, or for its current upstream to
-// become writable again.
-func (s *session) isWaiting() bool {
-	switch s.phase {
-	case phaseWaiting, phaseDialing, phaseRetryWait:
-		return true
-	case phaseAttached:
-		return !s.wait.since.IsZero() || s.upstream.state == upstreamClosedByNode
-	}
-	return false
-}
-
 // rejectWaiting answers all waiting commands of a session with reply. Later commands start a new
 // wait, unless they belong to the same pipeline (see request_abort.go).
 func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
@@ -248,15 +121,10 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 	if s.phase == phaseAttached {
 		// Recover the commands in flight as if the connection were lost. A partly written command
 		// has certainly not been executed.
-		since := s.wait.since
-		l.cancelWaiting(s) // the wait is recorded below
-		if l.leaveUpstream(s); !s.isWaiting() {
+		l.leaveUpstream(s)
+		if s.phase != phaseWaiting && s.phase != phaseDialing {
 			return
 		}
-		if s.wait.since.IsZero() && !since.IsZero() {
-			s.backend.master.waiting.Add(1) // as startWaiting would have
-		}
-		s.wait.since = since
 	}
 	s.in.abort.reply = reply
 	s.wait.attempts = 0 // they were made for the rejected commands
@@ -274,172 +142,11 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 		}
 	}
 	if s.phase == phaseRetryWait {
-		s.setPhase(phaseAttached)
+		l.setPhase(s, phaseAttached)
 	}
 	if l.sendSyntheticReplies(s) {
-		l.resume(s)
+		l.readInput(s)
 	}
-	l.updatePipelineAbort(s)
-}
-
-// onView applies a new View of a master. priority tracks the sessions that reconnect before all
-// others.
-func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityReconnect) {
-	backend := l.backends[masterIndex]
-	old := backend.view
-	if v.Seq <= old.Seq {
-		l.priorityReconnectDone(priority, backend.master)
-		return
-	}
-	backend.cancel() // cancel the dials for the previous View
-	backend.ctx, backend.cancel = context.WithCancel(context.Background())
-	backend.view, backend.nextDialAt, backend.backoff, backend.lastDialError = v, time.Time{}, 0, ""
-	backend.priority = priority
-	clear(backend.revokedLogins)
-	backend.recordMaster(v, l.now)
-	l.applyViewToReplicas(backend)
-	l.applyViewToAcks(backend)
-	l.applyViewToShared(backend, v)
-	l.abortAuthProbe(backend)
-	l.applyViewToSessions(backend, old, v, true)
-	l.priorityReconnectDone(priority, backend.master)
-	l.applyViewToSessions(backend, old, v, false)
-}
-
-// recordMaster records a change of the serving master.
-func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
-	if !v.Serving() || v.Master == backend.lastMaster {
-		return
-	}
-	if backend.lastMaster != "" {
-		backend.masterChangedAt, backend.masterChangedSeq = now, v.Seq
-	}
-	backend.master.cursors.recordServer(v)
-	backend.lastMaster = v.Master
-}
-
-// masterChangedAfter reports whether another node has served since v, even if v's master is back. It
-// returns false for a View from before a handover, which has no number.
-func (backend *backend) masterChangedAfter(v *sentinel.View) bool {
-	return v.Seq != 0 && v.Seq < backend.masterChangedSeq
-}
-
-// masterChangedWithin reports whether the serving master changed less than window ago.
-func (backend *backend) masterChangedWithin(window time.Duration, now time.Time) bool {
-	return !backend.masterChangedAt.IsZero() && now.Sub(backend.masterChangedAt) < window
-}
-
-// applyViewToSessions applies a new View to the sessions with reconnect priority if prioritized is
-// true, and to all other sessions otherwise.
-func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
-	for s := range l.sessionsOf(backend) {
-		if s.hasReconnectPriority() != prioritized {
-			continue
-		}
-		switch {
-		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.closure.protocolErr == nil:
-			l.dropDisconnected(s) // it disconnected while its commands were held behind unanswered ones
-		case s.upstream != nil && s.upstream.view != v:
-			l.handleStaleUpstream(s, s.upstream, v)
-		case s.sharedState() != nil:
-			l.finishWaiting(s)
-			l.scheduleRead(s) // the upstream is open again
-		case s.phase == phaseWaiting || s.phase == phaseDialing:
-			s.setPhase(phaseWaiting) // its dial was for the previous View
-			if v.Master != old.Master {
-				s.wait.notBefore = time.Time{} // the backoff applied to the previous master
-			}
-			l.tryAttach(s)
-		case s.phase == phaseIdle && prioritized:
-			l.requestUpstream(s)
-		}
-	}
-}
-
-// handleStaleUpstream handles an upstream whose View has been superseded.
-func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
-	switch {
-	case u.state == upstreamClosedByNode:
-		l.closeOrReconnect(u)
-	case s.listener.tunnel && !v.Serving():
-		u.setState(upstreamSuspended)
-	case u.resumeIfSameProcess(v):
-		l.finishWaiting(s)
-		l.flush(s)
-		l.scheduleRead(s)
-		if s.pending.HasRetries() && u.isDrainedFor(s) {
-			l.retryRefused(s) // the last reply arrived while the upstream was suspended
-		}
-	case v.Serving() && u.shared != nil, !v.Serving() && s.awaitsReplica():
-		l.leaveUpstream(s)
-	case v.Serving():
-		u.setState(upstreamSuspended)
-		l.onUpstreamLost(u, "")
-	default:
-		u.setState(upstreamSuspended)
-		if u.isDrainedFor(s) {
-			l.leaveUpstream(s)
-		}
-		if l.startWaitingIfSuspended(s); s.hasInterruptedReply() || l.wantsBacklog(s) {
-			l.scheduleScan()
-		}
-	}
-}
-
-// hasInterruptedReply reports whether the client has received part of a reply from an upstream that
-// is now suspended. Only that node can complete the reply, and it may never do so.
-func (s *session) hasInterruptedReply() bool {
-	return s.midReply() && s.upstream.state == upstreamSuspended
-}
-
-// startWaitingIfSuspended starts the wait timer of a session that keeps its upstream after the View
-// was superseded. The upstream is kept because it resumes if the same process serves again.
-func (l *loop) startWaitingIfSuspended(s *session) {
-	switch u := s.upstream; {
-	case u == nil || u.usable() || s.listener.tunnel:
-	case u.shared == nil && u.state == upstreamSuspended && !s.pending.CurrentFullySent():
-		l.startWaiting(s)
-	case s.hasUnsentInput() && s.cannotBeServed() && !s.midReply():
-		l.startWaiting(s) // its input is held behind replies that a frozen master may never send
-	}
-}
-
-// resumeIfSameProcess reopens the upstream under a new View if that View serves the same process,
-// and reports whether it did.
-func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
-	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
-		return false
-	}
-	u.view, u.closedBeforeResume = v, u.shared == nil && sys.PeerClosed(u.fd)
-	u.setState(upstreamOpen)
-	return true
-}
-
-// sameProcess reports whether two Views are known to have the same master process.
-func sameProcess(a, b *sentinel.View) bool {
-	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
-}
-
-// otherProcess reports whether two Views are known to have different master processes. If a run id
-// is missing, both it and sameProcess can be false.
-func otherProcess(a, b *sentinel.View) bool {
-	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
-}
-
-// applyViewToShared applies a new View to the shared upstreams and closes the spares. It runs
-// before the View is applied to the sessions.
-func (l *loop) applyViewToShared(backend *backend, v *sentinel.View) {
-	for _, pool := range backend.sharedPools {
-		for _, u := range pool.upstreams {
-			switch {
-			case u.resumeIfSameProcess(v):
-			case v.Serving():
-				u.setState(upstreamDraining)
-			default:
-				u.setState(upstreamSuspended)
-			}
-			l.scheduleFlush(u)
-		}
-	}
-	l.pruneSpares(backend, true)
+	l.finishHold(s)
+	l.wake(s)
 }

@@ -19,7 +19,6 @@ func (l *loop) tryAttach(s *session) {
 	}
 	if s.listener.shared && s.pending == nil && l.takeSpare(s, sessionKey(s)) {
 		l.flush(s) // the label must not wait for a command, which may be incomplete or absent
-		l.scheduleRead(s)
 		return
 	}
 	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
@@ -39,7 +38,7 @@ func (l *loop) tryAttach(s *session) {
 	}
 	s.wait.dialSeq++
 	req.seq = s.wait.dialSeq
-	s.setPhase(phaseDialing)
+	l.setPhase(s, phaseDialing)
 	l.enqueueDial(req)
 }
 
@@ -65,9 +64,6 @@ func (l *loop) joinSharedPool(s *session) bool {
 	}
 	l.setLabel(s, sharedLabel) // queued after the session's pending commands
 	l.flush(s)
-	if s.in.mayHaveMore || len(s.in.buf) > 0 {
-		l.scheduleRead(s)
-	}
 	return true
 }
 
@@ -122,12 +118,12 @@ func (l *loop) attachTo(s *session, u *upstream) bool {
 		return false
 	}
 	s.upstream = u
-	if s.setPhase(phaseAttached); u.shared != nil {
+	l.setPhase(s, phaseAttached)
+	if u.shared != nil {
 		u.shared.addMember(s)
 	} else {
 		u.session = s
 	}
-	l.finishWaiting(s)
 	if s.pending != nil {
 		s.pending.Rewind()
 		s.stopwatch.sentAt = 0
@@ -224,7 +220,7 @@ func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
 		}
 		return
 	}
-	s.setPhase(phaseWaiting)
+	l.setPhase(s, phaseWaiting)
 	switch {
 	case res.err != nil:
 		l.onDialError(req, res.err)
@@ -294,4 +290,23 @@ func (l *loop) initUpstream(u *upstream) {
 	sys.SetUserTimeout(u.fd, tcpUserTimeout)
 	u.backend.counters.add(statUpstreamsOpened, 1)
 	l.proxy.upstreams.Add(1)
+}
+
+// requestUpstream attaches a session to an upstream, or makes it wait for one.
+func (l *loop) requestUpstream(s *session) {
+	if s.phase != phaseIdle || s.closure.closing {
+		return
+	}
+	if s.usesSharedPool() && l.mayAttach(s) && l.joinSharedPool(s) {
+		return
+	}
+	l.setPhase(s, phaseWaiting)
+	l.tryAttach(s)
+}
+
+// backOff delays the next attempt of a session that the node refused. Other sessions are not
+// delayed, because the refusal may be specific to this client.
+func (l *loop) backOff(s *session) {
+	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
+	s.wait.attempts++
 }

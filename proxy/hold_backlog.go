@@ -54,12 +54,7 @@ func (in *clientInput) unparsedChunks() [][]byte {
 
 // hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
-	return len(s.in.buf) > 0 || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
-}
-
-// hasHeldInput reports whether the wait timer runs for input that still cannot be sent.
-func (s *session) hasHeldInput() bool {
-	return !s.wait.since.IsZero() && s.hasUnsentInput() && !s.in.abort.active() && (s.upstream == nil || !s.upstream.usable())
+	return s.in.hasUnparsed() || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
 }
 
 // readClient is like readFrom, but reads the client's backlog before its socket.
@@ -86,60 +81,26 @@ func (s *session) cannotBeServed() bool {
 	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
 }
 
-// wantsBacklog reports whether the client cannot be served now and its input should be read into
-// its backlog.
-func (l *loop) wantsBacklog(s *session) bool {
-	if s.phase == phaseClosed || !s.cannotBeServed() {
-		return false
-	}
-	return s.in.mayHaveMore && !s.in.backlog.socketDrained && !s.closure.closing && !s.in.abort.active() && s.readPos.batch == nil && !s.isQuiescing(l.now)
-}
-
-// fillBacklog reads one buffer into the backlog, if wantsBacklog is true. Above hold.max_bytes it
-// reads nothing, and the next tick frees space. It overwrites loop.buf, so it must not be called
-// while replies are being handled.
+// fillBacklog reads one buffer into the backlog of a client that cannot be served now. Above
+// hold.max_bytes it reads nothing, and the next tick frees space.
 func (l *loop) fillBacklog(s *session) {
-	if !l.wantsBacklog(s) {
-		return
-	}
-	l.scheduleScan()
-	if l.heldBytes > l.proxy.maxHeldBytes {
+	if !s.in.mayHaveMore || s.in.backlog.socketDrained || s.phase == phaseClosed || !s.cannotBeServed() ||
+		s.has(outClosing|outAbort|outAtReplica) || s.isQuiescing(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
 	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // a disconnect is reported by a separate event
-	if s.in.backlog.socketDrained = n > 0 && !full || errno == syscall.EAGAIN; full {
-		l.scheduleRead(s)
-	}
-	if n > 0 {
+	s.in.backlog.socketDrained = n > 0 && !full || errno == syscall.EAGAIN
+	switch {
+	case n > 0:
 		s.countBytesIn(n)
-		if input := s.in.skipDiscarded(l.buf[:n]); len(input) > 0 {
-			s.in.backlog.write(input)
-			l.heldBytes += len(input)
-			l.startWaitingIfSuspended(s)
-		} else {
-			s.in.backlog.socketDrained = false
-			l.scheduleRead(s) // stops the wait timer if no command follows
-		}
+		s.in.backlog.write(l.buf[:n])
+		l.heldBytes += n
+	case errno == syscall.EAGAIN && s.in.backlog.size == 0:
+		s.in.mayHaveMore = false
 	}
-	if errno == syscall.EAGAIN {
-		s.in.onSocketEmpty()
+	if full {
+		l.wake(s)
 	}
-}
-
-// skipDiscarded returns chunk without the rest of a command that has already been answered.
-func (in *clientInput) skipDiscarded(chunk []byte) []byte {
-	if in.partial != partialDiscarded || len(in.buf) > 0 || in.backlog.size > 0 {
-		return chunk
-	}
-	scanner := in.scanner
-	n, done, err := scanner.Scan(chunk)
-	if err != nil {
-		return chunk // processInput reports the error
-	}
-	if in.scanner = scanner; done {
-		in.partial = partialBuffered
-	}
-	return chunk[n:]
 }
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.
@@ -155,9 +116,12 @@ func (l *loop) enforceHoldLimit() {
 	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.size }
 	var candidates []*session
 	excess := l.heldBytes - l.proxy.maxHeldBytes
+	if excess <= 0 {
+		return
+	}
 	for s := range l.allSessions() {
 		switch {
-		case s.in.abort.active() && l.canRead(s), s.wait.since.IsZero() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
+		case l.mayRead(s), !s.isHolding() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
 			excess -= s.in.backlog.size
 		case heldBytes(s) > 0:
 			candidates = append(candidates, s)
@@ -170,7 +134,7 @@ func (l *loop) enforceHoldLimit() {
 		}
 		excess -= heldBytes(s)
 		switch {
-		case !s.wait.since.IsZero():
+		case s.isHolding():
 			l.rejectWaiting(s, inflight.ReplyHoldFull)
 		case !s.backend.view.Serving():
 			l.closeSession(s, closeSlowClient) // its backlog cannot shrink, because it does not read its replies

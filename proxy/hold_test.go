@@ -193,10 +193,10 @@ func TestTickIsNotLost(t *testing.T) {
 	c.send(encodeCommand("SET k 1"))
 	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		l.scheduleScan()
+		l.resetTimer()
 		l.timer.Stop()
 		<-time.After(time.Until(l.nextTickAt))
-		l.wake() // simulate the timer
+		l.signal() // simulate the timer
 		l.dispatch(l.wakeFD, 0, sys.EventRead)
 	})
 	c.expectPrefix("-MASTERDOWN ")

@@ -25,9 +25,6 @@ const (
 	// maxBufferedReply is how much of an incomplete reply is buffered until the rest arrives, so
 	// that losing the upstream does not leave the client with a partial reply.
 	maxBufferedReply = 64 << 10
-	// tickInterval is how often a loop checks timeouts. The timer runs only while something is
-	// waiting.
-	tickInterval = 20 * time.Millisecond
 )
 
 // loop is an event loop. It owns its sessions and upstreams: only the goroutine that calls run may
@@ -43,12 +40,15 @@ type loop struct {
 	now      time.Time  // when the current round began
 	backends []*backend // by master index
 
-	ready   []*session // sessions to read in the next round, even without an event
-	buffers bufferPool
+	ready        []*session // woken sessions, to be advanced even without an event
+	timed        []*session // sessions that have a deadline, or recently had one
+	nextDeadline time.Time  // no session in timed has an earlier one
+	buffers      bufferPool
 
 	readQueue  []*upstream // shared upstreams that may have more to read
 	flushQueue []*upstream // shared upstreams to be written, or retired, at the end of this round
 	watched    []*upstream // checked for stalls, because they expect replies or recently did
+	stalled    bool        // one of them was stalled at the last tick
 
 	activeReplicas    []*replicaConn // with batches in flight
 	replicaFlushQueue []*replicaConn // to be written at the end of this round
@@ -62,8 +62,7 @@ type loop struct {
 	fastAccepted int // commands accepted by acceptFastPath whose bytes commitFastPath has not stored yet
 	fastAnswered int // commands completed by completeFastPath that countFastPath has not counted yet
 
-	scanScheduled bool // the next tick must scan the sessions
-	heldBytes     int  // bytes buffered for waiting sessions; limited by hold.max_bytes
+	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer
 	retainedBytes int // bytes of incomplete commands and of connection state
 	outputBytes   int // bytes of replies buffered for clients
@@ -75,8 +74,7 @@ type loop struct {
 	toUnblock     []*session  // blocked sessions that need a CLIENT UNBLOCK
 	unblocking    bool        // a batch of CLIENT UNBLOCK commands is in flight
 	timer         *time.Timer // wakes the loop for the next tick
-	tickScheduled bool
-	nextTickAt    time.Time // valid while tickScheduled is true
+	nextTickAt    time.Time   // zero if the timer is not running
 
 	usage   memoryUsage
 	traffic []*trafficCounters // by listener index
@@ -148,7 +146,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
 			usersWithoutTable: map[string]bool{}, priority: &priorityReconnect{}}
 		backend.recordMaster(backend.view, time.Time{})
-		l.applyViewToReplicas(backend)
+		backend.applyViewToReplicas()
 		l.backends = append(l.backends, backend)
 	}
 	for _, lis := range p.listeners {
@@ -158,7 +156,7 @@ func newLoop(p *Proxy) (*loop, error) {
 			backend.ackTrackers = append(backend.ackTrackers, &ackTracker{listener: lis, backend: backend, view: backend.view})
 		}
 	}
-	l.timer = time.AfterFunc(time.Hour, l.wake)
+	l.timer = time.AfterFunc(time.Hour, l.signal)
 	l.timer.Stop()
 	return l, poller.AddEventFD(wakeFD)
 }
@@ -177,23 +175,6 @@ func (l *loop) post(task func(*loop)) bool {
 	return true
 }
 
-// wake wakes the loop, so that it runs a tick if one is due.
-func (l *loop) wake() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.stopped {
-		sys.SignalEventFD(l.wakeFD)
-	}
-}
-
-// scheduleTick schedules a tick no later than d from now.
-func (l *loop) scheduleTick(d time.Duration) {
-	if at := l.now.Add(d); !l.tickScheduled || at.Before(l.nextTickAt) {
-		l.tickScheduled, l.nextTickAt = true, at
-		l.timer.Reset(d)
-	}
-}
-
 // run runs the loop until it has drained. Each round handles, in order: ready descriptors and
 // posted tasks, deferred reads, the tick if it is due, and the writes queued during the round.
 func (l *loop) run() {
@@ -204,13 +185,13 @@ func (l *loop) run() {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
-		if l.tickScheduled && !l.now.Before(l.nextTickAt) {
+		if !l.nextTickAt.IsZero() && !l.now.Before(l.nextTickAt) {
 			l.tick()
-			l.enforceMemoryLimits()
 		}
 		l.sendAckRequests()
 		l.flushQueued()
 		l.flushReplicas()
+		l.resetTimer()
 		if l.proxy.afterRound != nil {
 			l.proxy.afterRound(l)
 		}
@@ -231,15 +212,14 @@ func (l *loop) handleEvents(events []sys.Event) {
 	}
 }
 
-// resumeDeferred performs the reads that were deferred by scheduleRead and the upstream read
-// queues.
+// resumeDeferred advances the woken sessions, and continues the reads from the previous round.
 func (l *loop) resumeDeferred() {
 	if len(l.ready) > 0 {
 		batch := l.ready
 		l.ready = nil
 		for _, s := range batch {
-			s.in.scheduled = false
-			l.resume(s)
+			s.wait.woken = false
+			l.advance(s)
 			l.enforceMemoryLimits()
 		}
 		if l.ready == nil {
@@ -363,12 +343,4 @@ func (l *loop) maxSessionBy(size func(*session) int) (largest *session) {
 		}
 	}
 	return largest
-}
-
-// scheduleRead schedules a session to be read in the next round.
-func (l *loop) scheduleRead(s *session) {
-	if !s.in.scheduled {
-		s.in.scheduled = true
-		l.ready = append(l.ready, s)
-	}
 }

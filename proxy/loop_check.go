@@ -63,10 +63,6 @@ func (l *loop) checkBackend(backend *backend) error {
 // checkWorkQueues checks that queued work will be done. The entries are checked with their owners.
 func (l *loop) checkWorkQueues() error {
 	switch {
-	case l.scanScheduled && !l.ticksSoon():
-		return errors.New("wake-up: a scan is scheduled, but no tick is due within the tick interval")
-	case len(l.watched)+len(l.activeReplicas) > 0 && !l.tickScheduled:
-		return errors.New("wake-up: connections are watched for stalls, but no tick is scheduled")
 	case l.activeDials < 0 || l.activeDials > maxConcurrentDials:
 		return fmt.Errorf("dials: %d are counted as active", l.activeDials)
 	case len(l.sharedDials)+len(l.exclusiveDials) > 0 && l.activeDials < maxConcurrentDials:
@@ -76,9 +72,6 @@ func (l *loop) checkWorkQueues() error {
 	}
 	return nil
 }
-
-// ticksSoon reports whether a tick is due within tickInterval, the precision of all deadlines.
-func (l *loop) ticksSoon() bool { return l.tickScheduled && l.nextTickAt.Sub(l.now) <= tickInterval }
 
 // checkLoopCounters compares the loop's totals with the sums over its descriptors.
 func (l *loop) checkLoopCounters() error {
@@ -117,7 +110,7 @@ func (l *loop) checkBackendCounters(backend *backend) error {
 	var pinned [command.PinCount]int
 	for s := range l.sessionsOf(backend) {
 		inFlight += s.pending.NumClientCommands()
-		waiting += oneIf(!s.wait.since.IsZero())
+		waiting += oneIf(s.isHolding())
 		pinned[s.pin.reason]++
 	}
 	c := &backend.counters

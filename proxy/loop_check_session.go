@@ -23,7 +23,6 @@ var sessionChecks = [...]func(*loop, *session) error{
 	(*loop).checkMembership,
 	(*loop).checkPoolKey,
 	(*loop).checkWait,
-	(*loop).checkInputWakeUp,
 	(*loop).checkPendingWakeUp,
 	(*loop).checkOutput,
 	(*loop).checkReadBatch,
@@ -69,8 +68,8 @@ func (l *loop) checkMembership(s *session) error {
 		return err
 	}
 	if sh == nil {
-		if m.queued || m.parked {
-			return errors.New("membership: a session without a shared upstream is marked as queued or parked")
+		if m.queued {
+			return errors.New("membership: a session without a shared upstream is marked as queued")
 		}
 		return nil
 	}
@@ -83,8 +82,6 @@ func (l *loop) checkMembership(s *session) error {
 		return errors.New("membership: the session is not a member of its shared upstream")
 	case writers != oneIf(m.queued) || m.queued && s.pending == nil:
 		return fmt.Errorf("queues: the session is listed %d times as a writer, and queued is %t", writers, m.queued)
-	case m.parked && !(s.upstream.writeBlocked && slices.Contains(sh.parked, s)):
-		return errors.New("queues: the session is marked as parked, but no full socket lists it")
 	}
 	if listed := sh.replyOrder.numRepliesFor(s); listed != sent {
 		return fmt.Errorf("reply order: the upstream expects %d replies for a session that awaits %d", listed, sent)
@@ -119,58 +116,37 @@ func (l *loop) checkPoolKey(s *session) error {
 	return nil
 }
 
-// checkWait checks that a waiting session will be retried, and that its commands will expire.
+// checkWait checks that what advance has derived is up to date, unless the session is woken. Events
+// are edge-triggered, so nothing else would continue a session whose wake-up was lost.
 func (l *loop) checkWait(s *session) error {
 	probe := &s.backend.authProbe
-	switch timed := !s.wait.since.IsZero(); {
-	case s.isWaiting() && !(l.scanScheduled && l.ticksSoon()):
-		return errors.New("deadline: the session waits, but no scan is due within the tick interval")
-	case timed && !s.isWaiting() && s.readPos.batch == nil && !s.closure.closing:
-		return errors.New("deadline: the wait timer runs, but the scan skips the session")
-	case !timed && s.pending != nil && (s.phase == phaseWaiting || s.phase == phaseDialing):
-		return errors.New("deadline: commands wait for an upstream, but the wait timer does not run")
-	case !timed && s.wait.heldBytes != 0:
+	reason, _ := l.blockedOn(s)
+	hasDeadline := s.wait.timed && !s.wait.until.IsZero()
+	awaitsEvent := s.has(outAtMaster|outAtReplica|outHalfReply|bufferedOutput) || s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0
+	switch {
+	case occurrences(l.ready, s) != oneIf(s.wait.woken) || occurrences(l.timed, s) != oneIf(s.wait.timed):
+		return errors.New("queues: the session's flags disagree with the lists of woken and timed sessions")
+	case !s.isHolding() && s.wait.heldBytes != 0:
 		return errors.New("counters: a session that does not wait has held bytes")
 	case s.wait.pool == &probe.sharedPool && !slices.Contains(probe.waiters, s) && !slices.Contains(probe.covered, s):
 		return errors.New("queues: the session waits for an auth probe that does not list it")
+	case s.wait.woken:
+	case s.isHolding() != s.hasHeldCommand(reason) && (!hasDeadline || reason == s.wait.reason):
+		return fmt.Errorf("deadline: the hold timer disagrees with wait reason %d", reason)
+	case hasDeadline:
+	case reason != waitInput && !awaitsEvent:
+		return fmt.Errorf("wake-up: the session has unprocessed input or wait reason %d, but no deadline and no event to wait for", reason)
+	case reason.holdsCommands():
+		return fmt.Errorf("deadline: the session has wait reason %d, but no deadline", reason)
 	}
 	return nil
-}
-
-// checkInputWakeUp checks that unprocessed input will be processed. Events are edge-triggered, so
-// the socket will not report that input again.
-func (l *loop) checkInputWakeUp(s *session) error {
-	if n := occurrences(l.ready, s); n != oneIf(s.in.scheduled) {
-		return fmt.Errorf("queues: the session is %d times in the ready list, and scheduled is %t", n, s.in.scheduled)
-	}
-	hasInput := s.in.mayHaveMore || s.in.scanned < len(s.in.buf) || s.in.backlog.size > 0 || s.in.partial == partialDeferred
-	if hasInput && !s.in.scheduled && !s.closure.closing && !s.willResume() {
-		return errors.New("wake-up: the session has unprocessed input, is not scheduled, and waits for nothing")
-	}
-	return nil
-}
-
-// willResume reports whether the session waits for something that schedules it when it happens.
-func (s *session) willResume() bool {
-	switch u := s.upstream; {
-	case s.isWaiting(): // an upstream, or the scan
-	case s.pending != nil || s.has(blocksOwnOutput): // a reply
-	case len(s.out.buf) > 0: // room in the client's socket
-	case !s.closure.quiesceStartedAt.IsZero(): // the handover
-	case s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0: // the other loops
-	case u != nil && u.writeBlocked && (u.shared == nil || s.membership.parked): // room in the upstream's socket
-	case u != nil && u.state == upstreamSuspended: // the next View
-	default:
-		return false
-	}
-	return true
 }
 
 // checkPendingWakeUp checks that pending commands will be sent and synthetic replies delivered.
 func (l *loop) checkPendingWakeUp(s *session) error {
 	switch p, u := s.pending, s.upstream; {
 	case p == nil || s.closure.closing:
-	case s.phase == phaseIdle:
+	case s.phase == phaseIdle && !s.wait.woken:
 		return errors.New("wake-up: the session has pending commands, but has not requested an upstream")
 	case !s.listener.tunnel && (p.Empty() || p.HeadIsSynthetic()) && !s.has(blocksOwnOutput):
 		return errors.New("wake-up: the pending queue is empty or begins with a synthetic reply that could be sent")
@@ -179,7 +155,7 @@ func (l *loop) checkPendingWakeUp(s *session) error {
 		if p.Current() == nil && u.streamMode == streamNone && len(u.in) == 0 { // the rest of a message triggers the retry
 			return errors.New("wake-up: refused commands await no reply, but no retry is scheduled")
 		}
-	case s.in.scheduled: // the commands that label a spare are sent with the client's next one
+	case s.wait.woken: // the commands that label a spare are sent with the client's next one
 	case len(p.Unsent()) > 0 && (u.shared == nil && !u.writeBlocked || u.shared != nil && !s.membership.queued):
 		return errors.New("wake-up: the session has unsent commands, but is neither a writer nor waiting for a full socket")
 	}

@@ -56,11 +56,12 @@ func expectCorruptionReported(t *testing.T, l *loop, idle, busy *session) {
 	}{
 		{"wake-up: the session has unprocessed input", func() func() { return swap(&idle.in.mayHaveMore, true) }},
 		{"wake-up: the shared upstream may have unread replies", func() func() { return swap(&u.readPending, true) }},
-		{"wake-up: connections are watched", func() func() {
-			restoreScan, restoreTick := swap(&l.scanScheduled, false), swap(&l.tickScheduled, false)
-			return func() { restoreScan(); restoreTick() }
+		{"wake-up: the shared upstream expects replies", func() func() {
+			restoreFlag, restoreList := swap(&u.watched, false), swap(&l.watched, nil)
+			return func() { restoreFlag(); restoreList() }
 		}},
-		{"queues: the session is 0 times in the ready list", func() func() { return swap(&idle.in.scheduled, true) }},
+		{"deadline: the hold timer", func() func() { return swap(&idle.wait.since, l.now) }},
+		{"queues: the session's flags", func() func() { return swap(&idle.wait.woken, true) }},
 		{"phase:", func() func() { return swap(&idle.phase, phaseWaiting) }},
 		{"membership:", func() func() { return swap(&u.shared.members, nil) }},
 		{"pool key:", func() func() { return swap(&u.shared.pool.key.db, 3) }},

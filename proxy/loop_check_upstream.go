@@ -59,7 +59,7 @@ func (l *loop) checkExclusiveUpstream(u *upstream) error {
 		return errors.New("descriptors: an exclusive upstream is open, but its session has left it")
 	case u.state == upstreamDead:
 		return errors.New("descriptors: a dead exclusive upstream is still open")
-	case u.readPending && u.state < upstreamClosedByNode && !s.in.scheduled && !(u.throttled && len(s.out.buf) > 0):
+	case u.readPending && u.state < upstreamClosedByNode && !s.wait.woken && !(u.throttled && len(s.out.buf) > 0):
 		return errors.New("wake-up: the upstream may have unread replies, but its client is neither scheduled nor slow")
 	}
 	return nil
@@ -92,7 +92,7 @@ func (l *loop) checkShared(u *upstream) error {
 func (l *loop) checkSharedWakeUp(u *upstream) error {
 	sh := u.shared
 	slow := sh.slowClient
-	awaitsClient := u.throttled && slow != nil && slow.upstream == u && (len(slow.out.buf) > 0 || slow.in.scheduled)
+	awaitsClient := u.throttled && slow != nil && slow.upstream == u && (len(slow.out.buf) > 0 || slow.wait.woken)
 	switch {
 	case u.readPending && u.state < upstreamClosedByNode && !awaitsClient && !slices.Contains(l.readQueue, u):
 		return errors.New("wake-up: the shared upstream may have unread replies, but is neither queued nor throttled for a slow client")
@@ -139,8 +139,6 @@ func (l *loop) checkAckTracker(acks *ackTracker) error {
 		}
 	}
 	switch cc := acks.control; {
-	case (len(acks.sessions) > 0 || acks.requestInFlight()) && !l.ticksSoon() && l.numSessions > 0:
-		return errors.New("deadline: writes await acknowledgement, but no tick is due within the tick interval")
 	case acks.requestInFlight() && cc == nil:
 		return errors.New("acknowledgement: a request is in flight without a control connection")
 	case cc != nil && (cc.upstream == nil && l.activeDials == 0 || cc.upstream != nil && !l.ownsUpstream(cc.upstream)):

@@ -116,7 +116,6 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 		l.buffers.putPending(pending)
 	}
 	l.flush(s)
-	l.scheduleRead(s)
 }
 
 // enqueueRequired is like enqueueInternal for a command without which the connection is useless. If
@@ -137,9 +136,7 @@ func (l *loop) leaseWhenIdle(u *upstream) {
 	}
 	u.forEachMember(func(member *session) {
 		if member.pending == nil {
-			if l.detach(member); member.in.mayHaveMore || len(member.in.buf) > 0 {
-				l.scheduleRead(member)
-			}
+			l.detach(member)
 		}
 	})
 	if sh.isIdle() && len(sh.orphanedBytes) == 0 {

@@ -118,7 +118,6 @@ func (l *loop) putSpare(u *upstream) {
 	}
 	u.idleSince, u.stateVersion = l.now, 0
 	p.upstreams = append(p.upstreams, u)
-	l.scheduleTick(spareIdleTimeout)
 }
 
 // onSpareEvent handles an event on a spare. Unless it carries an auth probe, a spare only becomes
@@ -149,7 +148,5 @@ func (l *loop) pruneSpares(backend *backend, all bool) {
 		kept = append(kept, u)
 	}
 	clear(backend.spares.upstreams[len(kept):])
-	if backend.spares.upstreams = kept; len(kept) > 0 {
-		l.scheduleTick(spareIdleTimeout)
-	}
+	backend.spares.upstreams = kept
 }

@@ -31,7 +31,6 @@ type replicaConn struct {
 	connectedAt  time.Time // when the connection was established
 	nextDialAt   time.Time // no dial before this time
 	backoffUntil time.Time // no batch before this time, because the replica refused one
-	retryBackend *backend  // if not nil, readQueued offers this backend's requeued batches to other replicas
 
 	masterVersion node.Version // the master's version when the replica was dialed and checked
 
@@ -131,7 +130,6 @@ func (l *loop) scheduleReplicaFlush(r *replicaConn) {
 	if !r.active {
 		r.active = true
 		l.activeReplicas = append(l.activeReplicas, r)
-		l.scheduleTick(stallThreshold)
 	}
 }
 
@@ -233,8 +231,7 @@ func (l *loop) unthrottleReplica(r *replicaConn) {
 	}
 }
 
-// readQueuedReplicas continues the reads left over from the previous round, and offers requeued batches to
-// other replicas.
+// readQueuedReplicas continues the reads left over from the previous round.
 func (l *loop) readQueuedReplicas() {
 	queue := l.replicaReadQueue
 	l.replicaReadQueue = nil
@@ -242,10 +239,6 @@ func (l *loop) readQueuedReplicas() {
 		if r.upstream != nil {
 			l.readReplica(r)
 			l.enforceMemoryLimits()
-		}
-		if backend := r.retryBackend; backend != nil {
-			r.retryBackend = nil
-			l.retryAllHeld(backend)
 		}
 	}
 }
@@ -430,10 +423,7 @@ func (l *loop) resumeAnswered(r *replicaConn, position replication.Position) {
 			continue
 		}
 		s.readPos = readPosition{Position: position, observedAt: l.now.UnixNano()}
-		l.finishWaiting(s) // later commands have their own wait
-		if l.sendSyntheticReplies(s) && (s.in.mayHaveMore || len(s.in.buf) > 0) {
-			l.scheduleRead(s)
-		}
+		l.sendSyntheticReplies(s)
 	}
 	r.answered = r.answered[:0]
 }
@@ -467,22 +457,11 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than the client's previous position
 		s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now.UnixNano()}
 	}
-	if l.updateRetainedBytes(s); s.phase != phaseClosed && !s.backend.view.Serving() {
-		l.holdRequeued(s, b)
+	l.updateRetainedBytes(s)
+	if s.phase != phaseClosed && !s.backend.view.Serving() && b.answered == 0 {
+		l.startHold(s, b.startedAt) // so that retries do not extend hold.max_wait
 	}
-	l.scheduleRead(s)
-}
-
-// holdRequeued holds the client of a requeued batch while no master is serving. The wait is
-// measured from the first attempt, so that retries do not extend hold.max_wait.
-func (l *loop) holdRequeued(s *session, b *readBatch) {
-	if l.deferRead(s); !s.wait.since.IsZero() && b.answered == 0 {
-		s.wait.since = b.startedAt
-	}
-	if b.replica.retryBackend == nil {
-		b.replica.retryBackend = s.backend
-		l.replicaReadQueue = append(l.replicaReadQueue, b.replica)
-	}
+	l.wake(s)
 }
 
 // abandonBatch records that the client is no longer waiting for its batch.
@@ -554,7 +533,4 @@ func (l *loop) checkStalledReplicas() {
 		}
 		return false
 	})
-	if len(l.activeReplicas) > 0 {
-		l.scheduleTick(stallThreshold)
-	}
 }

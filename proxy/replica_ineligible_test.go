@@ -79,7 +79,7 @@ func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
 		copy(l.buf, replies)
 		for s := range l.allSessions() {
 			s.in.mayHaveMore, s.in.backlog.socketDrained = true, false
-			l.requeueBatch(&readBatch{session: s, replica: &replicaConn{retryBackend: s.backend}, cmds: []byte(encodeCommand("GET j")), startedAt: l.now}, false)
+			l.requeueBatch(&readBatch{session: s, replica: &replicaConn{}, cmds: []byte(encodeCommand("GET j")), startedAt: l.now}, false)
 		}
 		if got := string(l.buf[:len(replies)]); got != replies {
 			t.Errorf("read buffer = %q, want it unchanged", got)

@@ -104,8 +104,7 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 	l.startStopwatch(s)
 	l.markSent(s)
 	if s.phase == phaseWaiting || s.phase == phaseDialing {
-		l.cancelWaiting(s)
-		s.setPhase(phaseIdle)
+		l.setPhase(s, phaseIdle)
 	}
 	s.in.scanner, s.in.scanned = resp.Request{}, 0
 	if end < len(buf) {
@@ -216,7 +215,6 @@ func (pool *replicaPool) pick(s *session, now time.Time) (best *replicaConn) {
 // refreshReplicaPool connects to the eligible replicas. While no master is serving, these are the replicas
 // of the last master.
 func (l *loop) refreshReplicaPool(s *session, pool *replicaPool, k replicaPoolKey) {
-	l.scheduleTick(replicaPoolIdleTimeout)
 	if s.backend.view.Serving() {
 		pool.updateEligible(s.backend, k)
 	}
@@ -259,7 +257,6 @@ func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 func (l *loop) closeIdleReplicaPools(backend *backend) {
 	for k, pool := range backend.replicaPools {
 		if l.now.Sub(pool.lastUsedAt) < replicaPoolIdleTimeout || !backend.view.Serving() || slices.ContainsFunc(pool.conns, func(r *replicaConn) bool { return r.dialing || !r.isIdle() }) {
-			l.scheduleTick(replicaPoolIdleTimeout)
 			continue
 		}
 		for _, r := range pool.conns {
@@ -329,42 +326,13 @@ func (l *loop) logOffsetUnknown(backend *backend, node string, reply []byte) {
 		Msg("sending reads to the master because a node does not report its replication offset; the clients' ACL user may need +info")
 }
 
-// applyViewToReplicas applies a new View. If no master is serving, it tries to send held commands to replicas.
-func (l *loop) applyViewToReplicas(backend *backend) {
+// applyViewToReplicas makes the pools redetermine their replicas under a new serving View.
+func (backend *backend) applyViewToReplicas() {
 	if backend.view.Serving() {
 		backend.replID = replication.ParseID([]byte(backend.view.Stream))
 		for _, pool := range backend.replicaPools {
 			pool.refreshedAt = time.Time{}
 		}
-		return
-	}
-	l.retryAllHeld(backend)
-}
-
-// retryAllHeld calls retryHeld for every client if no master is serving.
-func (l *loop) retryAllHeld(backend *backend) {
-	if backend.view.Serving() {
-		return
-	}
-	for s := range l.sessionsOf(backend) {
-		l.retryHeld(s)
-	}
-}
-
-// retryHeld sends the commands of a held client to a replica, if one can serve them now.
-func (l *loop) retryHeld(s *session) {
-	if !s.canReadWithoutMaster() || l.replicaPoolFor(s).pick(s, l.now) == nil {
-		return
-	}
-	buf := s.in.buf
-	if len(buf) == 0 {
-		l.scheduleRead(s)
-		return
-	}
-	if s.in.buf = nil; l.routeToReplica(s, buf) {
-		l.buffers.put(buf)
-	} else {
-		s.in.buf = buf
 	}
 }
 
@@ -399,5 +367,5 @@ func (l *loop) onReplicaDialed(req dialRequest, res dialResult) {
 	}
 	l.initUpstream(u)
 	r.upstream, r.lag, r.streamMode, r.connectedAt = u, 0, streamNone, l.now
-	l.retryAllHeld(req.backend)
+	l.wakeAll(waitMaster)
 }

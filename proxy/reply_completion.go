@@ -10,9 +10,12 @@ import (
 // This file handles what follows a reply: the synthetic replies queued behind it, and any work that
 // was waiting for all pending commands to be answered.
 
-// sendSyntheticReplies sends the synthetic replies at the head of the pending queue, and resumes
-// the session if the queue is then empty. It returns false if the session is closed.
+// sendSyntheticReplies follows every delivery of replies. It sends the synthetic replies at the head
+// of the pending queue, and wakes the session. It returns false if the session is closed.
 func (l *loop) sendSyntheticReplies(s *session) bool {
+	if s.wait.reason != waitInput || !s.awaitsOnlyInput() {
+		l.wake(s)
+	}
 	if s.has(blocksOwnOutput) {
 		return true
 	}
@@ -36,9 +39,6 @@ func (l *loop) sendSyntheticReplies(s *session) bool {
 		}
 	}
 	l.releasePending(s)
-	if (s.upstream != nil || s.phase == phaseIdle) && !s.hasHeldInput() {
-		l.finishWaiting(s) // the held commands got synthetic replies
-	}
 	return l.onAllAnswered(s)
 }
 
@@ -47,9 +47,6 @@ func (l *loop) sendSyntheticReplies(s *session) bool {
 func (l *loop) onAllAnswered(s *session) bool {
 	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
 		l.detach(s) // other sessions may be waiting for this upstream
-		if s.in.mayHaveMore || len(s.in.buf) > 0 {
-			l.scheduleRead(s)
-		}
 	}
 	if s.membership.targetKey != nil {
 		l.finishPoolSwitch(s)
@@ -68,11 +65,8 @@ func (l *loop) onAllAnswered(s *session) bool {
 	case s.in.eof:
 		l.closeAfterFlush(s, closeNone)
 		return s.phase != phaseClosed
-	case s.in.stalled:
-		l.unstall(s)
-	}
-	if s.phase == phaseIdle && s.hasHeldInput() {
-		l.requestUpstream(s) // the tick skips idle sessions
+	default:
+		s.in.stalled = false
 	}
 	return true
 }
@@ -89,24 +83,20 @@ func (l *loop) afterReplies(u *upstream) {
 	if !l.sendSyntheticReplies(s) || s.upstream != u {
 		return
 	}
-	switch {
-	case u.state == upstreamRejected || (!u.usable() || s.pending.HasRetries()) && u.isDrainedFor(s):
-		l.retryRefused(s)
-	case s.in.mayHaveMore:
-		l.scheduleRead(s)
-	default:
-		l.startWaitingIfSuspended(s)
-	}
+	l.leaveIfDrained(s)
 	l.returnToShared(s)
 }
 
-// retryRefused resends a session's unexecuted commands once all its expected replies have arrived.
-// It uses the same upstream if that is still usable, and another one otherwise.
-func (l *loop) retryRefused(s *session) {
-	if !s.upstream.usable() {
-		l.leaveUpstream(s)
-	} else {
+// leaveIfDrained moves on once a session has all the replies that it can expect. It leaves an
+// upstream that cannot be written to, and schedules refused commands for a retry on one that can.
+func (l *loop) leaveIfDrained(s *session) {
+	switch u := s.upstream; {
+	case u == nil || s.listener.tunnel || u.usable() && !s.pending.HasRetries():
+	case u.state != upstreamRejected && !u.isDrainedFor(s):
+	case u.usable():
 		l.delayRetry(s)
+	default:
+		l.leaveUpstream(s)
 	}
 }
 

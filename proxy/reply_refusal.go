@@ -81,16 +81,6 @@ func (l *loop) delayRetry(s *session) {
 	if !l.sendSyntheticReplies(s) || s.pending == nil {
 		return
 	}
-	s.setPhase(phaseRetryWait)
+	l.setPhase(s, phaseRetryWait)
 	s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
-	l.startWaiting(s)
-}
-
-// resumeAfterRetryDelay resends the commands scheduled by delayRetry.
-func (l *loop) resumeAfterRetryDelay(s *session) {
-	s.setPhase(phaseAttached)
-	l.cancelWaiting(s)
-	l.flush(s)
-	l.startWaitingIfSuspended(s) // the View may have been superseded in the meantime
-	l.scheduleRead(s)
 }

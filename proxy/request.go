@@ -111,8 +111,7 @@ func (l *loop) commitFastPath(s *session, cmds []byte) {
 	}
 }
 
-// forward flushes the accepted commands. If the upstream can no longer be written to and has no
-// replies left for the session, the session leaves it.
+// forward flushes the accepted commands.
 func (l *loop) forward(s *session) {
 	if s.listener.readsReplicas {
 		l.queryMasterOffset(s)
@@ -121,12 +120,6 @@ func (l *loop) forward(s *session) {
 		l.startStopwatch(s)
 	}
 	l.flush(s)
-	if u := s.upstream; u != nil && u.state >= upstreamDraining && u.isDrainedFor(s) {
-		l.leaveUpstream(s)
-	}
-	if s.phase == phaseWaiting || s.phase == phaseDialing {
-		l.startWaiting(s)
-	}
 }
 
 // handleRequest handles one complete request. It returns false if the request must wait or the session
@@ -188,9 +181,6 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 	case s.in.stalled || (stateful || unreplicated) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
 		s.in.partial = partialDeferred
 		l.bufferPartial(s, partial)
-		if s.phase == phaseIdle {
-			l.requestUpstream(s)
-		}
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
 		s.in.partial = partialDiscarded
 		s.countAccepted(1)
@@ -430,12 +420,8 @@ func (l *loop) onProtocolError(s *session, err error) {
 	} else {
 		l.flush(s)
 	}
-	switch {
-	case s.phase == phaseClosed:
-	case s.pending == nil || s.pending.Empty():
+	if s.phase != phaseClosed && (s.pending == nil || s.pending.Empty()) {
 		l.sendSyntheticReplies(s)
-	default:
-		l.scheduleRead(s) // see discardInput
 	}
 }
 

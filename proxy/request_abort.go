@@ -54,7 +54,7 @@ func (in *clientInput) abortContinues(serving bool) bool {
 	case abort.multi == multiOnly || abort.stateLost:
 		return in.mayHaveMore || len(in.buf) > 0 || in.partial == partialDiscarded
 	}
-	return in.backlog.size > 0 || in.mayHaveMore && !serving
+	return in.hasUnparsed() || in.backlog.size > 0 || in.mayHaveMore && !serving
 }
 
 // recordAborted records that a command of kind k is refused and will not reach the node.
@@ -95,11 +95,10 @@ func (l *loop) updatePipelineAbort(s *session) {
 			abort.reply = inflight.ReplyPipelineAborted
 		}
 	case abort.stateLost || abort.multi == multiOnly:
-		if l.finishWaiting(s); !s.stallIfPending() { // otherwise close after the pending errors are sent
+		if !s.stallIfPending() { // otherwise close after the pending errors are sent
 			l.discardInputAndClose(s, closeStateLost)
 		}
 	default:
 		*abort = pipelineAbort{}
 	}
-	l.finishWaiting(s)
 }

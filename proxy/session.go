@@ -51,14 +51,20 @@ type sendState struct {
 	multipleUpstreams bool      // earlier write commands went to the same server process over another connection
 }
 
-// waitState describes a session's wait for an upstream.
+// waitState describes what a session waits for. Only session_advance.go and hold.go set the first
+// group of fields, which are derived from the rest of the session.
 type waitState struct {
-	since     time.Time   // when the oldest waiting command started to wait; zero if none is waiting
+	reason    waitReason // as of the last advance
+	woken     bool       // in loop.ready
+	timed     bool       // in loop.timed
+	until     time.Time  // its deadline; zero if it has none
+	since     time.Time  // when the oldest held command started to wait; zero if none is held
+	heldBytes int        // its share of loop.heldBytes
+
 	notBefore time.Time   // no new attempt before this time
 	dialSeq   uint32      // sequence number of its current dial request
 	attempts  int         // consecutive attempts that ended in a refusal or a lost connection; see backOff
 	pool      *sharedPool // the shared pool that lists it as a waiter
-	heldBytes int         // its share of loop.heldBytes
 }
 
 // membership is a session's state as a member of a shared upstream.
@@ -68,7 +74,6 @@ type membership struct {
 	index     int      // index in sharedState.members
 	writerSeq uint32   // sequence number of its valid entry in sharedState.writers
 	queued    bool     // it has a valid entry in sharedState.writers
-	parked    bool     // it is in sharedState.parked
 }
 
 // pinState records why a session has, or is about to get, an exclusive upstream.
@@ -130,13 +135,17 @@ const (
 	phaseClosed
 )
 
-// setPhase changes the phase. A closed session stays closed.
-func (s *session) setPhase(p phase) {
-	if s.phase != phaseClosed {
-		if s.pin.reason == command.PinMode {
-			s.listener.proxy.fds.countAttached(s.phase, p)
-		}
-		s.phase = p
+// setPhase changes the phase and wakes the session. A closed session stays closed.
+func (l *loop) setPhase(s *session, p phase) {
+	if s.phase == phaseClosed || s.phase == p {
+		return
+	}
+	if s.pin.reason == command.PinMode {
+		l.proxy.fds.countAttached(s.phase, p)
+	}
+	s.phase = p
+	if p != phaseClosed {
+		l.wake(s)
 	}
 }
 
@@ -170,9 +179,8 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	}
 	if conn.tls != nil {
 		s.countBytesIn(len(s.in.buf))
-		if s.in.mayHaveMore = conn.tls.Ended(); s.in.mayHaveMore || len(s.in.buf) > 0 {
-			l.scheduleRead(s)
-		}
+		s.in.mayHaveMore = conn.tls.Ended()
+		l.wake(s)
 	}
 }
 
@@ -198,10 +206,10 @@ func (l *loop) closeSession(s *session, reason closeReason) {
 // unregisterSession removes a session from the loop's lists and counters. The caller is responsible
 // for its descriptor.
 func (l *loop) unregisterSession(s *session) {
-	l.cancelWaiting(s)
+	l.cancelHold(s)
 	l.dropBacklog(s)
 	l.abandonBatch(s)
-	s.setPhase(phaseClosed)
+	l.setPhase(s, phaseClosed)
 	l.releasePending(s)
 	l.outputBytes -= s.out.size()
 	l.retainedBytes, s.in.retainedBytes = l.retainedBytes-s.in.retainedBytes, 0

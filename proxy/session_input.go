@@ -21,7 +21,6 @@ type clientInput struct {
 	lastBlockingSeq uint64 // sequence number of the last command that may block, or 0; see mayBeBlocked
 
 	mayHaveMore bool // the backlog or the socket may have more input
-	scheduled   bool // in loop.ready
 	stalled     bool // the next command waits until all pending ones are answered; unrelated to sharedState.isStalled
 	peerClosed  bool // the client has closed its side; some input may still be unread
 	eof         bool // all input has been read
@@ -56,11 +55,9 @@ const maxInFlight = 1 << 20
 // onClientEvent handles an event on a client's socket.
 func (l *loop) onClientEvent(s *session, ev uint32) {
 	if ev&sys.EventWrite != 0 && len(s.out.buf) > 0 {
-		if !l.flushClient(s) {
-			return
-		}
+		l.flushClient(s)
 	}
-	if ev&sys.EventRead == 0 {
+	if ev&sys.EventRead == 0 || s.phase == phaseClosed {
 		return
 	}
 	if ev&sys.EventHangup != 0 {
@@ -71,154 +68,69 @@ func (l *loop) onClientEvent(s *session, ev uint32) {
 	// socket still contains the data received before it.
 	s.in.peerClosed = s.in.peerClosed || ev&sys.EventPeerClosed != 0
 	s.in.mayHaveMore, s.in.backlog.socketDrained = !s.in.eof, false
-	l.readOrDiscard(s)
-	switch {
-	case !s.in.peerClosed || s.phase == phaseClosed:
-	case s.isHeld():
-		l.dropDisconnected(s)
-	default:
-		s.propagateEOF()
-	}
+	l.advance(s)
 }
 
-// canRead reports whether more of the session's input may be handled.
-func (l *loop) canRead(s *session) bool {
-	switch {
-	case s.closure.closing || s.in.eof || s.in.stalled || s.readPos.batch != nil || len(s.out.buf) > l.proxy.maxClientOutput() || s.isQuiescing(l.now):
-		return false
-	case s.in.abort.active():
-		return true
-	case s.phase == phaseAttached:
-		switch {
-		case !s.upstream.usable():
-			return l.canServeWithoutMaster(s)
-		case s.upstream.writeBlocked || s.pending.HasRetries():
-			return false
-		case s.pending == nil:
-			return true
-		case s.sharedState() != nil:
-			return s.pending.Len() < maxSharedInFlight && !l.isSlowClient(s) && !s.upstream.shared.hasWaiter()
-		}
-		return s.pending.Len() < maxInFlight
-	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.auth.authenticated:
-		return s.backend.view.Serving() && !s.needsAuthProbe() || l.canServeWithoutMaster(s)
-	default:
-		return !s.auth.authenticated || l.canServeWithoutMaster(s)
+// readInput handles the client's buffered input and then one more read, unless it is blocked.
+func (l *loop) readInput(s *session) {
+	if s.listener.readsReplicas && s.canReadWithoutMaster() {
+		l.replicaPoolFor(s) // connects to the replicas that blockedOn considers
 	}
-}
-
-// isHeld reports whether the session is waiting for a master that accepts its commands, not merely
-// for a connection to it.
-func (s *session) isHeld() bool {
-	awaitsResume := s.phase == phaseAttached && s.upstream.shared == nil && s.isWaiting() && !s.pending.CurrentFullySent()
-	return s.phase == phaseRetryWait || (s.phase == phaseWaiting || s.phase == phaseDialing || awaitsResume) && !s.backend.master.tracker.View().Serving()
-}
-
-// onSocketEmpty records that a read for the backlog found nothing. Otherwise a wait could start later
-// without a command.
-func (in *clientInput) onSocketEmpty() {
-	if in.backlog.size == 0 {
-		in.mayHaveMore = false
-	}
-}
-
-// resume continues a session whose read was deferred.
-func (l *loop) resume(s *session) {
-	if s.phase == phaseClosed {
-		return
-	}
-	if s.upstream != nil && s.upstream.readPending {
-		l.readUpstream(s.upstream)
-		if s.phase == phaseClosed {
-			return
-		}
-	}
-	if len(s.in.buf) > 0 && (s.in.scanned < len(s.in.buf) || s.in.partial == partialDeferred) {
-		if !l.canRead(s) {
-			l.deferRead(s)
-			l.fillBacklog(s)
-			return
-		}
+	if s.in.hasUnparsed() && l.mayRead(s) {
 		in, scanned := s.in.buf, s.in.scanned
 		s.in.buf, s.in.scanned = in[:0], 0 // processInput moves the remainder to the front without allocating
 		l.processInput(s, in, scanned)
 		s.in.buf = l.buffers.shrink(s.in.buf)
 		l.updateRetainedBytes(s)
-		if s.phase == phaseClosed || len(s.in.buf) > s.in.scanned {
-			return
-		}
 	}
-	l.readOrDiscard(s)
-}
-
-// readOrDiscard reads any available input from the client, or discards it after a protocol error.
-func (l *loop) readOrDiscard(s *session) {
-	switch {
-	case s.in.mayHaveMore:
-		l.read(s, s.in.peerClosed)
-	case s.closure.protocolErr != nil:
+	if s.in.mayHaveMore && !s.in.hasUnparsed() && l.mayRead(s) {
+		l.read(s)
+	}
+	if s.closure.protocolErr != nil && s.phase != phaseClosed {
 		l.discardInput(s)
 	}
 	l.updatePipelineAbort(s)
-	l.cancelWaitingIfNoInput(s)
 }
 
-// read reads and handles a client's input, one buffer per round, so that a client that sends
-// continuously cannot starve others.
-func (l *loop) read(s *session, untilEOF bool) {
-	for s.phase != phaseClosed {
-		if !l.canRead(s) {
-			l.readAhead(s)
-			l.deferRead(s)
-			l.fillBacklog(s)
-			return
+func (l *loop) mayRead(s *session) bool {
+	reason, _ := l.blockedOn(s)
+	return reason == notBlocked
+}
+
+// read reads and handles one buffer of a client's input.
+func (l *loop) read(s *session) {
+	start := min(len(s.in.buf), readBufferSize/2)
+	chunk := l.buf[start:]
+	n, full, errno := l.readClient(s, chunk[:min(len(chunk), l.readSize(s))])
+	chunk = chunk[:n]
+	switch {
+	case errno == syscall.EAGAIN:
+		s.stopwatch.resetIfNoCommand(s.stats.commands)
+		s.in.mayHaveMore = false
+		return
+	case n == 0:
+		l.onClientEOF(s, errno)
+		return
+	case s.beginsWithProxyHeader(chunk):
+		l.rejectProxyHeader(s)
+		return
+	}
+	s.in.mayHaveMore = full || s.in.peerClosed
+	switch {
+	case s.listener.tunnel:
+		l.forwardTunnel(s, chunk)
+	case !l.extendPartial(s, chunk):
+		buf, scanned := l.buf[:start+n], s.in.scanned
+		if len(s.in.buf) > start {
+			buf = append(s.in.buf, chunk...)
+		} else {
+			copy(buf, s.in.buf)
 		}
-		if s.in.scanned < len(s.in.buf) {
-			l.scheduleRead(s) // handle buffered input first instead of buffering more
-			return
-		}
-		start := min(len(s.in.buf), readBufferSize/2)
-		chunk := l.buf[start:]
-		n, full, errno := l.readClient(s, chunk[:min(len(chunk), l.readSize(s))])
-		if errno == syscall.EAGAIN {
-			s.stopwatch.resetIfNoCommand(s.stats.commands)
-			s.in.mayHaveMore = false
-			return
-		}
-		if n == 0 {
-			if errno != 0 {
-				l.markWriteClosed(s)
-			}
-			l.onClientEOF(s)
-			return
-		}
-		switch chunk = chunk[:n]; {
-		case s.beginsWithProxyHeader(chunk):
-			l.rejectProxyHeader(s)
-			return
-		case s.listener.tunnel:
-			l.forwardTunnel(s, chunk)
-		case !l.extendPartial(s, chunk):
-			buf, scanned := l.buf[:start+n], s.in.scanned
-			if len(s.in.buf) > start {
-				buf = append(s.in.buf, chunk...)
-			} else {
-				copy(buf, s.in.buf)
-			}
-			s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
-			l.processInput(s, buf, scanned)
-		}
-		if s.in.buf != nil || s.in.retainedBytes > 0 {
-			l.updateRetainedBytes(s)
-		}
-		if full {
-			l.scheduleRead(s)
-			return
-		}
-		if !untilEOF {
-			s.in.mayHaveMore = false
-			return
-		}
+		s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
+		l.processInput(s, buf, scanned)
+	}
+	if s.in.buf != nil || s.in.retainedBytes > 0 {
+		l.updateRetainedBytes(s)
 	}
 }
 
@@ -247,7 +159,7 @@ func (l *loop) extendPartial(s *session, chunk []byte) bool {
 // notice when the client disconnects. Redis does the same, so that it does not pop an element for a
 // client that is gone.
 func (l *loop) readAhead(s *session) {
-	if !s.in.stalled || s.in.eof || !s.mayBeBlocked() {
+	if !s.in.stalled || !s.in.mayHaveMore || !s.mayBeBlocked() {
 		return
 	}
 	for len(s.in.buf) < l.proxy.replayBytes {
@@ -287,46 +199,17 @@ func (l *loop) readSize(s *session) int {
 	return sharedReadSize
 }
 
-// deferRead ensures that a session that cannot be read now is read later.
-func (l *loop) deferRead(s *session) {
-	if s.readPos.batch != nil {
-		return // it resumes when the batch is answered
-	}
-	switch s.phase {
-	case phaseIdle:
-		if s.needsAuthProbe() && s.backend.view.Serving() && l.ensureAuthProbed(s) {
-			l.scheduleRead(s)
-			return
-		}
-		l.requestUpstream(s)
-	case phaseWaiting, phaseDialing:
-		l.startWaiting(s)
-	case phaseAttached, phaseRetryWait:
-		switch u := s.upstream; {
-		case !u.usable() && !s.listener.tunnel && u.isDrainedFor(s):
-			l.leaveUpstream(s)
-		case u.shared == nil:
-			l.startWaitingIfSuspended(s)
-		case u.writeBlocked:
-			if !s.membership.parked {
-				s.membership.parked = true
-				u.shared.parked = append(u.shared.parked, s)
-			}
-		case u.throttled:
-			l.scheduleUpstreamRead(u) // its client has more to send
-		}
-	}
-}
-
 // onClientEOF handles a client that has closed its side. As with Redis, the commands that it sent
 // are still executed and answered before the connection is closed.
-func (l *loop) onClientEOF(s *session) {
+func (l *loop) onClientEOF(s *session, errno syscall.Errno) {
+	if errno != 0 {
+		l.markWriteClosed(s)
+	}
 	s.in.setEOF()
+	s.in.peerClosed = true
 	if s.pending == nil && !s.listener.tunnel {
 		l.closeAfterFlush(s, closeNone)
-		return
 	}
-	s.propagateEOF()
 }
 
 // halfClosed reports whether the client has closed its write side and is waiting for its replies.
@@ -356,10 +239,4 @@ func (s *session) stallIfPending() bool {
 		s.in.stall()
 	}
 	return s.pending != nil
-}
-
-// unstall resumes a stalled session.
-func (l *loop) unstall(s *session) {
-	s.in.stalled = false
-	l.scheduleRead(s)
 }

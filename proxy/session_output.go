@@ -80,32 +80,28 @@ func (l *loop) writeClient(s *session, p []byte) (n int) {
 }
 
 // markWriteClosed records that the client cannot receive anything more. Its commands are still
-// executed as long as they make progress, which the periodic scan checks.
+// executed as long as they make progress, which onDeadline checks.
 func (l *loop) markWriteClosed(s *session) {
 	if !s.out.writeClosed {
 		s.out.writeClosed, s.lastSend.at = true, l.now
-		l.scheduleScan()
+		l.wake(s)
 	}
 }
 
-// flushClient writes the client's buffered output. It returns false if the session is closed.
-func (l *loop) flushClient(s *session) bool {
+// flushClient writes the client's buffered output.
+func (l *loop) flushClient(s *session) {
 	n := l.writeClient(s, s.out.buf)
 	l.outputBytes -= n
 	if n < len(s.out.buf) {
 		s.out.buf = l.buffers.trimFront(s.out.buf, n)
-		return true
+		return
 	}
 	s.out.buf = l.buffers.put(s.out.buf)
 	if b := s.readPos.batch; b != nil {
 		l.unthrottleReplica(b.replica)
 	}
+	l.wake(s)
 	if s.closure.closing && !s.has(bufferedOutput) {
 		l.closeSession(s, s.closure.reason)
-		return false
 	}
-	if s.in.mayHaveMore || len(s.in.buf) > 0 || s.upstream != nil && s.upstream.readPending {
-		l.scheduleRead(s)
-	}
-	return true
 }

@@ -152,15 +152,12 @@ func (l *loop) returnToShared(s *session) {
 		return
 	}
 	s.upstream = nil
-	s.setPhase(phaseIdle)
+	l.setPhase(s, phaseIdle)
 	s.setPin(command.PinNone)
 	if u.tainted {
 		l.closeUpstream(u)
 	} else {
 		l.releaseAsSpare(u, s)
-	}
-	if s.in.mayHaveMore || len(s.in.buf) > 0 {
-		l.scheduleRead(s)
 	}
 }
 

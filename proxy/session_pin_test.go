@@ -224,7 +224,7 @@ func TestSpareIsReused(t *testing.T) {
 		for _, u := range l.backends[0].spares.upstreams {
 			u.idleSince = l.now.Add(-2 * spareIdleTimeout)
 		}
-		l.scheduleTick(0)
+		l.nextTickAt = l.now
 	})
 	eventually(t, "the spare to be closed", func() bool { return env.proxy.Stats().Upstreams == 1 })
 	c.send(encodePipeline("MULTI", "INCR n", "EXEC"))

@@ -38,7 +38,7 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until time.Time) {
 	switch {
 	case s.awaitsOnlyInput():
 		return waitInput, noDeadline
-	case s.closure.closing:
+	case s.closure.closing || s.phase == phaseClosed:
 		return waitClient, noDeadline
 	case s.readPos.batch != nil:
 		return waitReplica, noDeadline
@@ -84,7 +84,7 @@ func (l *loop) needsUpstream(s *session) bool {
 		return false
 	case s.pending != nil || !s.in.hasMore():
 		return true
-	case s.in.abort.active() || !s.auth.authenticated: // holdfast answers
+	case s.has(outAbort) || s.in.partial == partialDiscarded || !s.auth.authenticated: // holdfast answers or discards the input
 		return false
 	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.backend.view.Serving():
 		return s.needsAuthProbe() // the next command decides which upstream it needs, if any
@@ -114,5 +114,5 @@ func (s *session) hasHeldCommand(reason waitReason) bool {
 	case u != nil && s.pending.CurrentFullySent():
 		return s.hasUnsentInput() // behind replies that a frozen master may never send
 	}
-	return s.pending != nil || s.in.hasMore() && !s.in.abort.active()
+	return s.pending != nil || s.in.hasMore()
 }

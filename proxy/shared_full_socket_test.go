@@ -200,7 +200,6 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			setMaxWait := func(d time.Duration) {
 				env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 					l.proxy.listenerHolds[0].MaxWait = config.Duration(d)
-					l.scheduleScan()
 				})
 			}
 			setMaxWait(time.Millisecond) // only now, because filling the socket may take any time

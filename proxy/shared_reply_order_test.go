@@ -79,15 +79,14 @@ func TestReplyOrderHasOtherThan(t *testing.T) {
 	}
 }
 
-// TestDetachSharedClearsParkedFlag checks that leaving an upstream clears the session's flags.
-// Otherwise the session would not be parked at the next full upstream, and would never be read
-// again.
-func TestDetachSharedClearsParkedFlag(t *testing.T) {
+// TestDetachSharedClearsQueuedFlag checks that leaving an upstream clears the session's flag.
+// Otherwise its commands would never be written to the next one.
+func TestDetachSharedClearsQueuedFlag(t *testing.T) {
 	u := &upstream{shared: &sharedState{}}
-	s := &session{upstream: u, membership: membership{queued: true, parked: true}}
+	s := &session{upstream: u, membership: membership{queued: true}}
 	u.shared.addMember(s)
 	new(loop).detachShared(s, u)
-	if s.membership.queued || s.membership.parked || len(u.shared.members) != 0 {
-		t.Errorf("queued = %v, parked = %v, %d members; want false, false, 0", s.membership.queued, s.membership.parked, len(u.shared.members))
+	if s.membership.queued || len(u.shared.members) != 0 {
+		t.Errorf("queued = %v, %d members; want false, 0", s.membership.queued, len(u.shared.members))
 	}
 }

@@ -75,24 +75,14 @@ func (l *loop) recordProgress(u *upstream) {
 	u.shared.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
 }
 
-// watchShared adds a shared upstream to the watch list if it expects replies.
-func (l *loop) watchShared(u *upstream) {
-	if !u.watched && !u.shared.replyOrder.empty() {
-		u.watched = true
-		l.watched = append(l.watched, u)
-		l.scheduleTick(stallThreshold)
-	}
-}
-
 // deliveryTimeout is how long written data may take to reach a node.
 const deliveryTimeout = time.Second
 
-// watchExclusive adds an exclusive upstream to the watch list after a write.
-func (l *loop) watchExclusive(u *upstream) {
+// watch makes the next tick check an upstream that expects replies.
+func (l *loop) watch(u *upstream) {
 	if !u.watched {
 		u.watched = true
 		l.watched = append(l.watched, u)
-		l.scheduleTick(deliveryTimeout)
 	}
 }
 
@@ -108,14 +98,14 @@ func (l *loop) checkExclusive(u *upstream) {
 	}
 	switch {
 	case l.now.Sub(u.lastReadAt) < deliveryTimeout:
-		l.watchExclusive(u)
+		l.watch(u)
 	case u.isBlackholed(since):
 		l.onUpstreamLost(u, reasonBlackholed)
 	case sys.Retransmits(u.fd) > 0:
-		l.watchExclusive(u)
+		l.watch(u)
 		l.probeIfSilent(u)
 	case l.now.Sub(u.session.lastSend.at) < deliveryTimeout:
-		l.watchExclusive(u)
+		l.watch(u)
 	}
 }
 
@@ -125,21 +115,24 @@ func (l *loop) checkWatched() {
 		backend.writesPaused = false
 	}
 	watched := l.watched
-	l.watched = nil
+	l.watched, l.stalled = nil, false
 	for _, u := range watched {
 		u.watched = false
 		if u.shared == nil {
 			l.checkExclusive(u)
 			continue
 		}
-		switch l.watchShared(u); {
+		if !u.shared.replyOrder.empty() {
+			l.watch(u)
+		}
+		switch {
 		case !u.shared.isStalled(l.now):
 			l.sendOrderCheck(u)
 		case u.isBlackholed(u.shared.lastProgressAt):
 			l.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
 			l.onUpstreamLost(u, reasonBlackholed)
 		default:
-			l.scheduleTick(tickInterval)
+			l.stalled = true
 			l.rerouteStalled(u)
 			l.probeIfOverdue(u)
 		}

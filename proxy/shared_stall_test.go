@@ -179,7 +179,7 @@ func TestReadBehindAnInternalCommandIsRerouted(t *testing.T) {
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		longAgo := l.now.Add(-2 * stallThreshold)
 		u.shared.lastProgressAt, u.backend.lastReplyAt = longAgo, longAgo
-		l.scheduleTick(0)
+		l.nextTickAt = l.now
 	})
 	reader.expect(bulk("v"))
 	env.doOnNode(node, "CLIENT", "UNPAUSE")

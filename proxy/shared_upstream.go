@@ -21,7 +21,6 @@ type sharedState struct {
 	replyOrder     replyOrder    // the sessions that expect replies
 	writers        []writerEntry // sessions with unsent commands, in order
 	orphanedBytes  []byte        // the unwritten rest of a command whose session has left
-	parked         []*session    // not read until the socket is writable again
 	lastProgressAt time.Time     // when the last reply arrived, or the first command was written after an idle period
 	slowClient     *session      // a session that is not reading its replies
 	flushScheduled bool          // in loop.flushQueue
@@ -92,10 +91,11 @@ func (l *loop) flushOrRetire(u *upstream) {
 	}
 	sh.flushScheduled = false
 	l.flushShared(u)
-	l.watchShared(u)
-	l.holdPartialWriter(u)
-	if !u.usable() && sh.replyOrder.empty() && len(sh.members) > 0 {
-		u.forEachMember(l.leaveUpstream)
+	if !sh.replyOrder.empty() {
+		l.watch(u)
+	}
+	if !u.usable() {
+		u.forEachMember(l.wake)
 	}
 	if sh.leaseFor != nil {
 		l.leaseWhenIdle(u)
@@ -103,19 +103,6 @@ func (l *loop) flushOrRetire(u *upstream) {
 	}
 	if len(sh.members) == 0 && (!u.usable() || sh.replyOrder.empty() && len(sh.orphanedBytes) == 0) && !l.offerToWaiters(u) {
 		l.retire(u)
-	}
-}
-
-// holdPartialWriter starts the hold timer of a client whose command was only partially written when
-// the View was superseded, unless it expects earlier replies. The node can only answer that command
-// if the same server process serves again.
-func (l *loop) holdPartialWriter(u *upstream) {
-	if u.usable() || len(u.shared.writers) == 0 {
-		return
-	}
-	w := u.shared.writers[0] // only the first can be partially written
-	if w.valid(u) && len(w.session.pending.PartialRemainder()) > 0 && !w.session.pending.CurrentFullySent() {
-		l.startWaiting(w.session)
 	}
 }
 
@@ -214,7 +201,7 @@ func (l *loop) accountWritten(u *upstream, n int) {
 // detachShared removes a session from a shared upstream. A partially written command must still be
 // completed, or the node would read the next command as the rest of it.
 func (l *loop) detachShared(s *session, u *upstream) {
-	s.membership.queued, s.membership.parked = false, false // invalidates its entries in writers and parked
+	s.membership.queued = false // invalidates its entry in writers
 	u.shared.finishOrderCheck(s)
 	if s.pending != nil {
 		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.PartialRemainder()...)
@@ -227,16 +214,6 @@ func (l *loop) detachShared(s *session, u *upstream) {
 	}
 	u.shared.removeMember(s)
 	l.scheduleFlush(u)
-}
-
-// unpark resumes the sessions that were not read while the socket was full.
-func (l *loop) unpark(u *upstream) {
-	l.scheduleFlush(u)
-	for i, s := range u.shared.parked {
-		u.shared.parked[i], s.membership.parked = nil, false
-		l.scheduleRead(s)
-	}
-	u.shared.parked = u.shared.parked[:0]
 }
 
 // handleSharedReplies is handleReplies for a shared upstream. Each reply goes to the next session
@@ -340,16 +317,7 @@ func (l *loop) deliver(u *upstream, s *session, p []byte) {
 		return
 	}
 	l.pinIfSlow(u, s)
-	switch {
-	case (!u.usable() || s.pending.HasRetries()) && u.isDrainedFor(s):
-		l.retryRefused(s)
-	case len(s.in.buf) > s.in.scanned:
-		if s.pending == nil || s.pending.Len() <= maxSharedInFlight/2 {
-			l.scheduleRead(s)
-		}
-	case s.in.mayHaveMore:
-		l.scheduleRead(s)
-	}
+	l.leaveIfDrained(s)
 }
 
 // handleSharedPartialReply buffers the start of an incomplete reply. A large reply is streamed

@@ -116,7 +116,7 @@ func clientStats(s *session, now time.Time) ClientStats {
 	if c.Idle = now.Sub(since).Seconds(); !s.lastSend.at.IsZero() {
 		c.Idle = now.Sub(s.lastSend.at).Seconds()
 	}
-	if !s.wait.since.IsZero() {
+	if s.isHolding() {
 		c.Waits = now.Sub(s.wait.since).Seconds()
 	}
 	c.Idle = max(c.Idle, 0)
@@ -131,7 +131,7 @@ func clientStateName(s *session) string {
 	switch {
 	case s.phase == phaseWaiting || s.phase == phaseDialing || s.phase == phaseRetryWait:
 		return "waiting"
-	case s.pending != nil:
+	case s.has(awaitsReply):
 		return "active"
 	case s.state.InMulti():
 		return "transaction"

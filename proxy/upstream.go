@@ -169,7 +169,7 @@ func (l *loop) flush(s *session) {
 		}
 		p.MarkSent(n)
 		l.markSent(s)
-		l.watchExclusive(u)
+		l.watch(u)
 	}
 	if p.Last().Has(inflight.Large) {
 		p.DropStreamedBytes()
@@ -193,10 +193,13 @@ func (l *loop) onUpstreamEvent(u *upstream, ev uint32) {
 		return
 	}
 	if ev&sys.EventWrite != 0 && u.writeBlocked {
-		if u.writeBlocked = false; u.shared != nil {
-			l.unpark(u)
-		} else if l.flush(u.session); !u.writeBlocked {
-			l.scheduleRead(u.session)
+		u.writeBlocked = false
+		if u.shared != nil {
+			l.scheduleFlush(u)
+			l.wakeAll(waitSocket)
+		} else {
+			l.flush(u.session)
+			l.wake(u.session)
 		}
 	}
 	if ev&sys.EventRead != 0 {
@@ -274,7 +277,7 @@ func (l *loop) scheduleUpstreamRead(u *upstream) {
 	case u.shared != nil:
 		l.readQueue = append(l.readQueue, u)
 	case u.session != nil:
-		l.scheduleRead(u.session)
+		l.wake(u.session)
 	}
 }
 
@@ -379,9 +382,6 @@ func (l *loop) handlePartialReply(u *upstream, buf []byte, runStart, pos int) bo
 
 // chooseStreamMode decides how to handle a reply that is too large to buffer.
 func (l *loop) chooseStreamMode(u *upstream, partial []byte) streamMode {
-	if u.state == upstreamSuspended {
-		l.scheduleScan() // the node may never send the rest
-	}
 	p := u.session.pending
 	isPush, _ := u.handlePush(partial)
 	switch {

@@ -64,7 +64,7 @@ func (l *loop) recoverAndDetach(s *session) {
 		l.closeAfterFlush(s, closeNone)
 		return
 	}
-	if s.pending != nil || s.in.mayHaveMore || len(s.in.buf) > 0 || s.state.ReceivesPushes() {
+	if !s.awaitsOnlyInput() {
 		l.requestUpstream(s)
 	}
 }
@@ -81,7 +81,7 @@ func (l *loop) detach(s *session) {
 			l.closeUpstream(u)
 		}
 	}
-	s.setPhase(phaseIdle)
+	l.setPhase(s, phaseIdle)
 }
 
 // dropPending drops the unanswered commands of a session without an upstream.
@@ -188,8 +188,7 @@ func (l *loop) closeOrReconnect(u *upstream) {
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)
-		l.startWaitingIfSuspended(s)
-		l.scheduleScan()
+		l.wake(s)
 	default: // the master has changed or is not responding
 		if l.backOff(s); tracker.View() != u.view {
 			s.wait.notBefore = time.Time{} // no backoff is needed under a new View

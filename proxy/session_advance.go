@@ -1,0 +1,145 @@
+package proxy
+
+import (
+	"time"
+
+	"holdfast/proxy/internal/inflight"
+)
+
+// Handlers change a session's state and call wake. They need not know what the session was waiting
+// for: advance derives that from the state, together with the session's deadline and hold timer.
+
+// wake makes the loop advance a session soon, in this round or the next. Every change of phase or
+// View, and every reply, does this.
+func (l *loop) wake(s *session) {
+	if !s.wait.woken {
+		s.wait.woken = true
+		l.ready = append(l.ready, s)
+	}
+}
+
+// wakeAll wakes the sessions that wait for a reason with a deadline, so that they continue sooner.
+func (l *loop) wakeAll(reason waitReason) {
+	for _, s := range l.timed {
+		if s.wait.reason == reason {
+			l.wake(s)
+		}
+	}
+}
+
+// advance does what the session can do now, and records what it waits for next. It overwrites
+// loop.buf, so handlers call wake instead.
+func (l *loop) advance(s *session) {
+	if u := s.upstream; u != nil && u.readPending {
+		l.readUpstream(u)
+	}
+	if s.isHolding() && s.backend.view.Serving() { // the hold may be over, and later commands have their own
+		reason, _ := l.blockedOn(s)
+		l.updateHold(s, reason)
+	}
+	l.readInput(s)
+	reason, until := l.blockedOn(s)
+	if reason != waitInput && reason != notBlocked && s.phase != phaseClosed {
+		l.unblock(s, reason)
+		reason, until = l.blockedOn(s)
+	}
+	if s.in.peerClosed {
+		l.onPeerClosed(s, reason)
+	}
+	if s.phase == phaseClosed {
+		return
+	}
+	l.updateHold(s, reason)
+	if s.out.writeClosed || l.shouldCloseWhenIdle(s) {
+		until = l.now // see onDeadline
+	}
+	l.setDeadline(s, until)
+	s.wait.reason = reason
+	if reason == notBlocked {
+		l.wake(s) // one buffer per round, so that a client that sends continuously cannot starve others
+	}
+}
+
+// unblock requests what a blocked session needs, and reads enough to notice if its client leaves.
+func (l *loop) unblock(s *session, reason waitReason) {
+	switch u := s.upstream; {
+	case u != nil && u.throttled && u.shared != nil && s.in.hasMore():
+		l.scheduleUpstreamRead(u) // see shouldThrottle
+	case u != nil || !reason.holdsCommands():
+	case s.needsAuthProbe() && s.backend.view.Serving() && l.ensureAuthProbed(s):
+	default:
+		l.requestUpstream(s)
+	}
+	l.leaveIfDrained(s)
+	l.readAhead(s)
+	l.fillBacklog(s)
+}
+
+// onPeerClosed handles a client that has closed its side. Its commands are still executed, unless
+// they wait for a master that accepts them, and not merely for a connection to it.
+func (l *loop) onPeerClosed(s *session, reason waitReason) {
+	u := s.upstream
+	noReplyDue := u == nil || u.shared == nil && !s.listener.tunnel && !s.pending.CurrentFullySent()
+	if reason == waitRetry || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
+		l.dropDisconnected(s)
+	} else {
+		s.propagateEOF()
+	}
+}
+
+// setDeadline makes the first tick at or after until call onDeadline. until is zero for no deadline.
+func (l *loop) setDeadline(s *session, until time.Time) {
+	s.wait.until = until
+	if until.IsZero() {
+		return
+	}
+	if len(l.timed) == 0 || until.Before(l.nextDeadline) {
+		l.nextDeadline = until
+	}
+	if !s.wait.timed {
+		s.wait.timed = true
+		l.timed = append(l.timed, s)
+	}
+}
+
+// checkDeadlines calls onDeadline for the sessions that are due.
+func (l *loop) checkDeadlines() {
+	timed := l.timed
+	l.timed = nil
+	for _, s := range timed {
+		s.wait.timed = false
+		switch {
+		case s.phase == phaseClosed:
+		case s.wait.until.IsZero() || l.now.Before(s.wait.until):
+			l.setDeadline(s, s.wait.until)
+		default:
+			l.onDeadline(s)
+		}
+	}
+}
+
+// onDeadline advances a session whose deadline has passed. Retries and timeouts happen only here, so
+// that the tick limits their rate.
+func (l *loop) onDeadline(s *session) {
+	switch u := s.upstream; {
+	case l.shouldCloseWhenIdle(s) && l.closeIfIdle(s):
+	case s.out.writeClosed && l.writeClosedExpired(s):
+		l.closeSession(s, closeClientGone)
+	case s.midReply() && u.state == upstreamSuspended && !u.throttled && l.now.Sub(u.lastReadAt) >= max(s.listener.maxWait(), l.proxy.nodeTimeout):
+		l.closeSession(s, closePartialReply) // only that node can complete the reply, and it may never do so
+	case u != nil && u.state == upstreamClosedByNode:
+		l.closeOrReconnect(u)
+	case s.phase == phaseWaiting && (s.hasHeldCommand(waitUpstream) || s.listener.tunnel || s.state.ReceivesPushes()):
+		l.tryAttach(s)
+	case s.phase == phaseWaiting: // the command that needed an upstream has expired
+		l.setPhase(s, phaseIdle)
+		s.tryUnpin()
+	case s.phase == phaseRetryWait && !l.now.Before(s.wait.notBefore):
+		l.setPhase(s, phaseAttached)
+		l.flush(s)
+	}
+	l.advance(s)
+	if s.isHolding() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) {
+		l.rejectWaiting(s, inflight.ReplyHoldExpired)
+	}
+}

@@ -1,0 +1,138 @@
+package proxy
+
+import (
+	"context"
+	"time"
+
+	"holdfast/proxy/internal/sys"
+	"holdfast/sentinel"
+)
+
+// A failover reaches a loop as a series of Views. This file applies them to upstreams and sessions.
+
+// onView applies a new View of a master. priority tracks the sessions that reconnect before all
+// others.
+func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityReconnect) {
+	backend := l.backends[masterIndex]
+	old := backend.view
+	if v.Seq <= old.Seq {
+		l.priorityReconnectDone(priority, backend.master)
+		return
+	}
+	backend.cancel() // cancel the dials for the previous View
+	backend.ctx, backend.cancel = context.WithCancel(context.Background())
+	backend.view, backend.nextDialAt, backend.backoff, backend.lastDialError = v, time.Time{}, 0, ""
+	backend.priority = priority
+	clear(backend.revokedLogins)
+	backend.recordMaster(v, l.now)
+	backend.applyViewToReplicas()
+	l.applyViewToAcks(backend)
+	l.applyViewToShared(backend, v)
+	l.abortAuthProbe(backend)
+	l.applyViewToSessions(backend, old, v, true)
+	l.priorityReconnectDone(priority, backend.master)
+	l.applyViewToSessions(backend, old, v, false)
+}
+
+// recordMaster records a change of the serving master.
+func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
+	if !v.Serving() || v.Master == backend.lastMaster {
+		return
+	}
+	if backend.lastMaster != "" {
+		backend.masterChangedAt, backend.masterChangedSeq = now, v.Seq
+	}
+	backend.master.cursors.recordServer(v)
+	backend.lastMaster = v.Master
+}
+
+// masterChangedAfter reports whether another node has served since v, even if v's master is back. It
+// returns false for a View from before a handover, which has no number.
+func (backend *backend) masterChangedAfter(v *sentinel.View) bool {
+	return v.Seq != 0 && v.Seq < backend.masterChangedSeq
+}
+
+// masterChangedWithin reports whether the serving master changed less than window ago.
+func (backend *backend) masterChangedWithin(window time.Duration, now time.Time) bool {
+	return !backend.masterChangedAt.IsZero() && now.Sub(backend.masterChangedAt) < window
+}
+
+// applyViewToShared applies a new View to the shared upstreams and closes the spares. It runs
+// before the View is applied to the sessions.
+func (l *loop) applyViewToShared(backend *backend, v *sentinel.View) {
+	for _, pool := range backend.sharedPools {
+		for _, u := range pool.upstreams {
+			switch {
+			case u.resumeIfSameProcess(v):
+			case v.Serving():
+				u.setState(upstreamDraining)
+			default:
+				u.setState(upstreamSuspended)
+			}
+			l.scheduleFlush(u)
+		}
+	}
+	l.pruneSpares(backend, true)
+}
+
+// applyViewToSessions applies a new View to the sessions with reconnect priority if prioritized is
+// true, and to all other sessions otherwise.
+func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prioritized bool) {
+	for s := range l.sessionsOf(backend) {
+		if s.hasReconnectPriority() != prioritized {
+			continue
+		}
+		l.wake(s)
+		switch {
+		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.closure.protocolErr == nil:
+			l.dropDisconnected(s) // it disconnected while its commands were held behind unanswered ones
+		case s.upstream != nil && s.upstream.view != v:
+			l.handleStaleUpstream(s, s.upstream, v)
+		case s.phase == phaseWaiting || s.phase == phaseDialing:
+			l.setPhase(s, phaseWaiting) // its dial was for the previous View
+			if v.Master != old.Master {
+				s.wait.notBefore = time.Time{} // the backoff applied to the previous master
+			}
+			l.tryAttach(s)
+		}
+	}
+}
+
+// handleStaleUpstream handles an upstream whose View has been superseded.
+func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
+	switch {
+	case u.state == upstreamClosedByNode:
+		l.closeOrReconnect(u)
+	case u.resumeIfSameProcess(v):
+		l.flush(s)
+	case v.Serving() && u.shared != nil, !v.Serving() && !s.listener.tunnel && s.awaitsReplica():
+		l.leaveUpstream(s)
+	case v.Serving():
+		u.setState(upstreamSuspended)
+		l.onUpstreamLost(u, "")
+	default:
+		u.setState(upstreamSuspended)
+	}
+}
+
+// resumeIfSameProcess reopens the upstream under a new View if that View serves the same process,
+// and reports whether it did.
+func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
+	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
+		return false
+	}
+	u.view, u.closedBeforeResume = v, u.shared == nil && sys.PeerClosed(u.fd)
+	u.setState(upstreamOpen)
+	return true
+}
+
+// sameProcess reports whether two Views are known to have the same master process.
+func sameProcess(a, b *sentinel.View) bool {
+	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
+}
+
+// otherProcess reports whether two Views are known to have different master processes. If a run id
+// is missing, both it and sameProcess can be false.
+func otherProcess(a, b *sentinel.View) bool {
+	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
+}
