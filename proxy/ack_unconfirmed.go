@@ -113,11 +113,10 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 	} else if len(remaining.writes) < len(q.writes) {
 		*q = unconfirmedReplies{buf: remaining.buf, writes: remaining.writes, resliced: true}
 	}
-	switch {
-	case truncated:
+	if truncated {
 		l.closeSession(s, closePartialReply)
-	case s.closure.closing && !s.has(bufferedOutput):
-		l.closeSession(s, s.closure.reason)
+	} else {
+		l.closeIfFlushed(s)
 	}
 	return allReleased || truncated
 }

@@ -253,7 +253,7 @@ func (l *loop) onReplayError(req dialRequest, replayErr *connect.ReplayError) {
 		}
 		l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
 			Msg("closed a client because the node refused its login or connection state on a new connection")
-		l.closeSession(s, closeLoginRefused)
+		l.closeAfterFlush(s, closeLoginRefused)
 	}
 	if req.session != nil {
 		closeClient(req.session)

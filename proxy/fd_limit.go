@@ -273,7 +273,7 @@ func (l *loop) onFDExhausted(req dialRequest) {
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		s.wait.pool = nil
 		l.sendLocalReply(s, textMaxClients)
-		l.discardInputAndClose(s, closeMaxClients)
+		l.closeAfterFlush(s, closeMaxClients)
 	}
 }
 

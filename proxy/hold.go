@@ -62,24 +62,6 @@ func (l *loop) cancelHold(s *session) {
 	}
 }
 
-// dropDisconnected drops the held commands of a client that has closed its side of the connection.
-// Replies to earlier commands are still delivered if the client can receive them.
-func (l *loop) dropDisconnected(s *session) {
-	if s.out.writeClosed {
-		l.closeSession(s, closeClientGone)
-		return
-	}
-	l.discardInputAndClose(s, closeClientGone)
-}
-
-// discardInputAndClose closes a session after flushing the replies that it already has. None of its
-// remaining commands is executed.
-func (l *loop) discardInputAndClose(s *session, reason closeReason) {
-	l.discardInput(s) // closing a socket with unread data resets it and drops unsent output
-	l.closeAfterFlush(s, reason)
-	l.dropPending(s)
-}
-
 // writeClosedExpired reports whether a client that can no longer receive replies should be closed:
 // all of its commands have been sent, or sending makes no progress. An exclusive upstream is kept
 // open a little longer, because Redis may skip the remaining commands once it cannot reply.

@@ -121,8 +121,8 @@ func (l *loop) enforceHoldLimit() {
 	}
 	for s := range l.allSessions() {
 		switch {
-		case l.mayRead(s), !s.isHolding() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
-			excess -= s.in.backlog.size
+		case !s.cannotBeServed() || l.mayRead(s) || !s.isHolding() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
+			excess -= heldBytes(s) // it is about to continue
 		case heldBytes(s) > 0:
 			candidates = append(candidates, s)
 		}

@@ -145,7 +145,7 @@ func (l *loop) checkWait(s *session) error {
 // checkPendingWakeUp checks that pending commands will be sent and synthetic replies delivered.
 func (l *loop) checkPendingWakeUp(s *session) error {
 	switch p, u := s.pending, s.upstream; {
-	case p == nil || s.closure.closing:
+	case p == nil:
 	case s.phase == phaseIdle && !s.wait.woken:
 		return errors.New("wake-up: the session has pending commands, but has not requested an upstream")
 	case !s.listener.tunnel && (p.Empty() || p.HeadIsSynthetic()) && !s.has(blocksOwnOutput):

@@ -89,14 +89,14 @@ func (l *loop) updatePipelineAbort(s *session) {
 	case !abort.active() || s.closure.closing || s.phase == phaseClosed:
 		return
 	case abort.silent:
-		l.closeSession(s, closeStateLost)
+		l.closeAfterFlush(s, closeStateLost)
 	case s.in.abortContinues(s.backend.view.Serving()):
 		if abort.reply == inflight.ReplyHoldExpired {
 			abort.reply = inflight.ReplyPipelineAborted
 		}
 	case abort.stateLost || abort.multi == multiOnly:
 		if !s.stallIfPending() { // otherwise close after the pending errors are sent
-			l.discardInputAndClose(s, closeStateLost)
+			l.closeAfterFlush(s, closeStateLost)
 		}
 	default:
 		*abort = pipelineAbort{}

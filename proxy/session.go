@@ -220,19 +220,31 @@ func (l *loop) unregisterSession(s *session) {
 	l.proxy.relayedClients.add(s, -1)
 }
 
-// closeAfterFlush closes the session once its buffered output has been written.
+// closeAfterFlush closes the session once its buffered output has been written. None of its
+// remaining commands is executed or answered.
 func (l *loop) closeAfterFlush(s *session, reason closeReason) {
-	if s.closure.closing {
+	if s.closure.closing || s.phase == phaseClosed {
 		return
 	}
 	if reason == closeNone && s.out.writeClosed {
 		reason = closeClientGone
 	}
-	l.detach(s) // no further reply may be delivered
+	l.detach(s)
+	l.dropPending(s)
 	s.closure.closing, s.closure.reason = true, reason
-	if !s.has(bufferedOutput) {
-		l.closeSession(s, reason)
+	l.wake(s)
+	l.closeIfFlushed(s)
+}
+
+// closeIfFlushed completes closeAfterFlush.
+func (l *loop) closeIfFlushed(s *session) {
+	if !s.closure.closing || s.has(bufferedOutput) && !s.out.writeClosed {
+		return
 	}
+	if !s.halfClosed() {
+		l.discardInput(s) // closing a socket with unread data resets it and drops unsent output
+	}
+	l.closeSession(s, s.closure.reason)
 }
 
 // releasePending returns the session's pending queue to the buffer pool.

@@ -81,7 +81,7 @@ func (l *loop) onPeerClosed(s *session, reason waitReason) {
 	u := s.upstream
 	noReplyDue := u == nil || u.shared == nil && !s.listener.tunnel && !s.pending.CurrentFullySent()
 	if reason == waitRetry || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
-		l.dropDisconnected(s)
+		l.closeAfterFlush(s, closeClientGone)
 	} else {
 		s.propagateEOF()
 	}
@@ -129,7 +129,7 @@ func (l *loop) onDeadline(s *session) {
 		l.closeSession(s, closePartialReply) // only that node can complete the reply, and it may never do so
 	case u != nil && u.state == upstreamClosedByNode:
 		l.closeOrReconnect(u)
-	case s.phase == phaseWaiting && (s.hasHeldCommand(waitUpstream) || s.listener.tunnel || s.state.ReceivesPushes()):
+	case s.phase == phaseWaiting && (s.pending != nil || s.in.hasMore() || s.listener.tunnel || s.state.ReceivesPushes()):
 		l.tryAttach(s)
 	case s.phase == phaseWaiting: // the command that needed an upstream has expired
 		l.setPhase(s, phaseIdle)

@@ -86,7 +86,7 @@ func (l *loop) readInput(s *session) {
 	if s.in.mayHaveMore && !s.in.hasUnparsed() && l.mayRead(s) {
 		l.read(s)
 	}
-	if s.closure.protocolErr != nil && s.phase != phaseClosed {
+	if (s.closure.protocolErr != nil || s.closure.closing) && s.phase != phaseClosed {
 		l.discardInput(s)
 	}
 	l.updatePipelineAbort(s)
@@ -174,12 +174,12 @@ func (l *loop) readAhead(s *session) {
 	l.updateRetainedBytes(s)
 }
 
-// discardInput discards the input that follows a malformed command while earlier commands are still
-// pending. This is needed to notice a disconnect, which arrives after all of the client's data.
+// discardInput discards input that will never be executed. Otherwise the client might not get to
+// read its replies, and its disconnect, which follows all of its data, would go unnoticed.
 func (l *loop) discardInput(s *session) {
 	l.dropBacklog(s)
-	for range 64 { // more than a socket can buffer; later data causes another event
-		n, _, errno := l.readFrom(s.fd, s.tls, l.buf)
+	for range 128 { // more than a socket can buffer; later data causes another event
+		n, _, errno := l.readFrom(s.fd, s.tls, l.writeBuf[:cap(l.writeBuf)]) // loop.buf may be in use
 		if n == 0 {
 			s.in.peerClosed = s.in.peerClosed || errno != syscall.EAGAIN
 			return

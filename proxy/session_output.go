@@ -101,7 +101,5 @@ func (l *loop) flushClient(s *session) {
 		l.unthrottleReplica(b.replica)
 	}
 	l.wake(s)
-	if s.closure.closing && !s.has(bufferedOutput) {
-		l.closeSession(s, s.closure.reason)
-	}
+	l.closeIfFlushed(s)
 }

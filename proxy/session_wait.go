@@ -114,5 +114,5 @@ func (s *session) hasHeldCommand(reason waitReason) bool {
 	case u != nil && s.pending.CurrentFullySent():
 		return s.hasUnsentInput() // behind replies that a frozen master may never send
 	}
-	return s.pending != nil || s.in.hasMore()
+	return s.pending != nil && !s.pending.HasOnlyInternal() || s.in.hasMore()
 }

@@ -48,7 +48,7 @@ func (l *loop) leaveUpstream(s *session) {
 // replies to be discarded.
 func (l *loop) recoverAndDetach(s *session) {
 	if reason := l.recoverSession(s); reason != closeNone {
-		l.closeSession(s, reason)
+		l.closeAfterFlush(s, reason)
 		return
 	}
 	l.detach(s)
@@ -101,10 +101,10 @@ const maxResendAttempts = 3
 // closeNone means that the client must be closed.
 func (l *loop) recoverSession(s *session) closeReason {
 	switch {
-	case !s.state.Known() || s.pin.unknownState:
-		return closeStateLost
 	case s.midReply():
 		return closePartialReply
+	case !s.state.Known() || s.pin.unknownState:
+		return closeStateLost
 	}
 	s.state.MarkDisconnected()
 	old := s.pending

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"holdfast/internal/sim/simnet"
@@ -39,9 +40,7 @@ func (w *world) injectPasswordChange() bool {
 	update = func() {
 		outdated := false
 		for _, h := range w.holdfasts {
-			for _, p := range h.processes {
-				outdated = outdated || string(p.cfg.Redis.Password) != w.passwords[holdfastUser]
-			}
+			outdated = outdated || w.hasOutdatedLogin(h)
 			if string(h.current.cfg.Redis.Password) != w.passwords[holdfastUser] {
 				w.reload(h, w.loops)
 			}
@@ -54,4 +53,9 @@ func (w *world) injectPasswordChange() bool {
 	}
 	w.net.After(w.rand.Between(0, time.Second), update)
 	return true
+}
+
+// hasOutdatedLogin reports whether the nodes refuse the login of one of h's processes.
+func (w *world) hasOutdatedLogin(h *holdfast) bool {
+	return slices.ContainsFunc(h.processes, func(p *process) bool { return string(p.cfg.Redis.Password) != w.passwords[holdfastUser] })
 }

@@ -3,10 +3,12 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/sim/simnet"
 )
 
 // A command that arrives partly during and partly after a hold waits only once, also if the master
@@ -66,4 +68,30 @@ func TestLocalReplyEndsWait(t *testing.T) {
 		c.doExpect("GET k", "-MASTERDOWN ")
 		s.expectTimeout(start, maxWait)
 	}, withMaxWait(maxWait), withListener("password: secret"))
+}
+
+// The role check that follows a login is not the client's command, so it must not start the wait.
+func TestRoleCheckDoesNotShortenWait(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		s.net.Sleep(100 * ms)
+		s.disturb(masterFrozen)
+		p := s.process().sim
+		next := p.OnWrite
+		p.OnWrite = func(socket *simnet.Socket, b []byte) {
+			next(socket, b)
+			if strings.Contains(string(b), "alice") {
+				s.first.Freeze()
+			}
+		}
+		c.send("AUTH alice " + s.passwords["alice"])
+		s.net.Sleep(roundTrips)
+		s.fenceMaster()
+		s.first.Thaw()
+		c.expect(replyOK)
+		s.net.Sleep(500 * ms)
+		start := s.net.Now()
+		c.doExpect("GET k", "-MASTERDOWN")
+		s.expectTimeout(start, time.Second)
+	}, withMaxWait(time.Second), func(s *settings) { s.logins = true })
 }

@@ -67,7 +67,7 @@ func (q *Queue) BlocksPipeline() bool {
 
 // HasOnlyInternal reports whether all pending commands are internal.
 func (q *Queue) HasOnlyInternal() bool {
-	return q != nil && !slices.ContainsFunc(q.entries[q.head:], func(e Entry) bool { return e.Kind != command.Internal })
+	return q != nil && !slices.ContainsFunc(q.entries[q.head:], func(e Entry) bool { return !e.IsInternal() })
 }
 
 // Unsent returns the bytes that have yet to be written to the upstream.

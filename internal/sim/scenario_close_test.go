@@ -1,0 +1,55 @@
+//go:build sim
+
+package sim
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func withSmallBuffers(s *settings) { s.network.LoopBuffer = 512 }
+
+// stopReading makes c ignore its socket until resume is called.
+func (c *scriptedConn) stopReading() (resume func()) {
+	c.socket.OnReady = func() {}
+	return func() {
+		c.socket.OnReady = c.onReady
+		c.onReady()
+	}
+}
+
+// Input that arrives while the last replies await acknowledgement must not stay unread, because the
+// close would then reset the connection.
+func TestInputBeforeDelayedCloseDropsNoReply(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, value := s.dial(), strings.Repeat("v", 700) // the end of the reply stays in holdfast's socket
+		c.doExpect("SET k "+value, replyOK)
+		s.freezeReplica()
+		resume := c.stopReading()
+		c.send("INCR n", "GET k", "QUIT")
+		s.net.Sleep(100 * ms)
+		c.send("PING")
+		s.net.Sleep(time.Second)
+		resume()
+		c.expect("-UNCERTAIN executed", bulkReply(value), replyOK)
+		c.expectClosed()
+	}, withSmallBuffers, withListener("acknowledge: all, acknowledge_timeout: 300ms"))
+}
+
+// A client whose state is lost in a failover still gets the replies that holdfast has for it.
+func TestLostStateDropsNoReply(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, value := s.dial(), strings.Repeat("v", 4000)
+		c.doExpect("SET k "+value, replyOK)
+		c.doExpect("CLIENT SETNAME "+strings.Repeat("n", 20<<10), replyOK) // too large to restore
+		resume := c.stopReading()
+		c.send("GET k")
+		s.net.Sleep(100 * ms)
+		s.fenceMaster()
+		s.finishFailover()
+		resume()
+		c.expect(bulkReply(value))
+		c.expectClosed()
+	}, withSmallBuffers)
+}
