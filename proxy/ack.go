@@ -89,18 +89,6 @@ func (s *session) currentWriteClass() command.WriteClass {
 	}
 }
 
-// limitLog drops the bytes of sent commands once they exceed limits.replay_bytes, and records what
-// replyNeedsAck must know about them.
-func (l *loop) limitLog(s *session) {
-	switch {
-	case len(s.pending.Bytes()) <= l.proxy.replayBytes:
-	case s.listener.cfg.Acknowledge == config.AckMaster:
-		s.pending.DropSentBytes(nil)
-	default:
-		s.pending.DropSentBytes(s.backend.master.server.Table())
-	}
-}
-
 // isReplicatedWrite reports whether the current command sends anything to the replicas. reply is
 // its reply, or the beginning of it.
 func (s *session) isReplicatedWrite(reply []byte) bool {
@@ -114,26 +102,22 @@ func (s *session) isReplicatedWrite(reply []byte) bool {
 	return false
 }
 
-// sendSeparately handles a reply that cannot be sent together with the preceding ones (before),
-// because it is replaced or must await acknowledgement. It returns false if the session is closed.
-func (l *loop) sendSeparately(s *session, u *upstream, before, reply []byte, deliver bool) bool {
-	replacement, needsAck := u.replacement, s.out.needsAck
+// sendSeparately sends a reply that is replaced or must await acknowledgement.
+func (l *loop) sendSeparately(s *session, u *upstream, reply []byte, deliver bool) {
+	needsAck := s.out.needsAck
+	if !deliver {
+		reply = u.replacement
+	}
 	u.replacement, s.out.needsAck = nil, false
-	if deliver {
-		replacement = reply
-	}
-	if !l.send(s, before) {
-		return false
-	}
-	if !needsAck || len(replacement) == 0 || replacement[0] == '-' {
-		return l.send(s, replacement)
-	}
-	if s.state.ExecInProgress() { // the reply to EXEC is not complete yet
+	switch {
+	case !needsAck || len(reply) == 0 || reply[0] == '-' || s.phase == phaseClosed:
+		l.send(s, reply)
+	case s.state.ExecInProgress(): // the reply to EXEC is not complete yet
 		l.bufferUnconfirmed(s, nil)
-		return l.send(s, replacement)
+		l.send(s, reply)
+	default:
+		l.bufferUnconfirmed(s, reply)
 	}
-	l.bufferUnconfirmed(s, replacement)
-	return s.phase != phaseClosed
 }
 
 // countLinkedReplicas returns the number of replicas whose link to the master is up.

@@ -5,12 +5,10 @@ import (
 	"errors"
 	"os"
 	"strconv"
-	"syscall"
 	"time"
 
 	"holdfast/node"
 	"holdfast/proxy/internal/connect"
-	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -23,21 +21,20 @@ type controlConn struct {
 	upstream   *upstream          // nil while dialing
 	cancel     context.CancelFunc // cancels the dial
 	sentAt     time.Time          // when the last request was written
+	result     ackResult          // of the request in flight
 	hasReplied bool               // at least one request succeeded on this connection
 }
 
 var errControlConnBroken = errors.New("the master closed the control connection or sent an unexpected reply")
 
-// sendAckRequest sends the current ack request, or dials a control connection for it. The request
-// contains no client command, so it bypasses submit. This lets writes from before a fence still be
-// confirmed.
+// sendAckRequest sends the current ack request, or dials a control connection for it.
 func (l *loop) sendAckRequest(acks *ackTracker) {
 	cc := acks.control
 	if cc == nil || !sameProcess(cc.view, acks.request.view) {
 		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}
-		l.enqueueDial(dialRequest{control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: connect.Plan{Login: acks.listener.redisLogin}})
+		l.enqueueDial(dialRequest{role: roleControl, control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: connect.Plan{Login: acks.listener.redisLogin}})
 		return
 	}
 	publish := "SPUBLISH"
@@ -47,9 +44,10 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 	request := resp.AppendRequest(l.buffers.appendTo(nil, nil), publish, ackChannel, "")
 	request = resp.AppendRequest(request, "ROLE")
 	request = resp.AppendRequest(request, "WAIT", strconv.Itoa(acks.request.replicas), ackWaitTimeoutArg)
-	_, full, errno := l.writeTo(cc.upstream, request)
+	_, ok := l.submit(cc.upstream, request)
 	l.buffers.put(request)
-	if cc.sentAt = l.now; full || errno != 0 {
+	cc.sentAt = l.now
+	if !ok || cc.upstream.writeBlocked {
 		l.onControlConnError(acks, errControlConnBroken)
 	}
 }
@@ -57,72 +55,57 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 var ackWaitTimeoutArg = strconv.FormatInt(ackWaitTimeout.Milliseconds(), 10)
 
 // onControlConnDialed registers a new control connection and sends the current request on it.
-func (l *loop) onControlConnDialed(cc *controlConn, res dialResult) {
+func (l *loop) onControlConnDialed(cc *controlConn, c *connect.Conn, err error) {
 	acks := cc.tracker
 	if cc != acks.control { // the dial was cancelled because the master changed
-		if res.err == nil {
-			sys.Close(res.FD)
-		}
 		return
 	}
-	if res.err == nil {
-		cc.upstream = &upstream{control: cc, backend: acks.backend, fd: res.FD, tls: res.TLS, view: cc.view}
-		_, res.err = l.registerFD(res.FD, nil, cc.upstream)
-		l.initUpstream(cc.upstream)
+	if err == nil {
+		cc.upstream, err = l.addUpstream(roleControl, acks.backend, cc.view, c)
 	}
-	if res.err != nil {
-		l.onControlConnError(acks, res.err)
+	if err != nil {
+		l.onControlConnError(acks, err)
 		return
 	}
+	cc.upstream.control = cc
 	l.sendAckRequest(acks)
 }
 
-// onControlConnEvent reads the replies to an ack request.
-func (l *loop) onControlConnEvent(cc *controlConn, ev uint32) {
-	acks, u := cc.tracker, cc.upstream
-	n, full, errno := l.readFrom(u.fd, u.tls, l.buf)
-	if errno == syscall.EAGAIN {
-		return
+// handleAckReply is handleReply for the replies to an ack request.
+func (l *loop) handleAckReply(cc *controlConn, in *replyBuffer) bool {
+	acks := cc.tracker
+	done, err := cc.result.add(in.reply())
+	if err == nil && (!acks.requestInFlight() || done && in.end < len(in.data)) {
+		err = errControlConnBroken
 	}
-	u.in = append(u.in, l.buf[:n]...)
-	if n == 0 || full || ev&sys.EventPeerClosed != 0 || len(u.in) > maxBufferedReply || !acks.requestInFlight() {
-		l.onControlConnError(acks, errControlConnBroken)
-		return
-	}
-	switch result, done, err := parseAckResult(u.in); {
+	switch result := cc.result; {
 	case err != nil:
 		l.onControlConnError(acks, err)
 	case done:
-		u.in, cc.hasReplied = u.in[:0], true
+		cc.result, cc.hasReplied = ackResult{}, true
 		l.onAckResult(acks, result, nil)
 	}
+	return err == nil && !done
 }
 
 // ackResult is the result of an ack request.
 type ackResult struct {
-	acked  int // replicas that have all writes made before the request
-	linked int // replicas connected to the master
+	replies int // number of replies so far
+	acked   int // replicas that have all writes made before the request
+	linked  int // replicas connected to the master
 }
 
-// parseAckResult parses the replies to PUBLISH, ROLE and WAIT. done is false if they are
-// incomplete.
-func parseAckResult(in []byte) (result ackResult, done bool, err error) {
-	var replies [3]node.Reply
-	for i := range replies {
-		var reply resp.Reply
-		n, done, err := reply.Scan(in)
-		if err != nil || !done {
-			return result, false, err
-		}
-		if replies[i], in = in[:n], in[n:]; replies[i].Err() != nil {
-			return result, false, replies[i].Err()
-		}
+// add records the next of the replies to PUBLISH, ROLE and WAIT, and reports whether it was the last.
+func (r *ackResult) add(reply node.Reply) (done bool, err error) {
+	r.replies++
+	switch r.replies {
+	case 2:
+		r.linked = countRoleReplicas(reply)
+	case 3:
+		acked, _ := resp.Int(reply)
+		r.acked, r.linked = int(acked), max(r.linked, int(acked)) // a replica may have connected between ROLE and WAIT
 	}
-	if len(in) > 0 {
-		return result, false, errControlConnBroken
-	}
-	acked, _ := resp.Int(replies[2])
-	return ackResult{int(acked), max(int(acked), countRoleReplicas(replies[1]))}, true, nil // a replica may have connected between ROLE and WAIT
+	return r.replies == 3, reply.Err()
 }
 
 // countRoleReplicas returns the number of replicas in a master's reply to ROLE.

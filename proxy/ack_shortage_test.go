@@ -113,14 +113,14 @@ func TestFailedAckRequestIsRetriedWhileIdle(t *testing.T) {
 // TestConfirmingReplicaCountsAsLinked covers a replica that confirms a write but connected too late
 // to appear in the ROLE reply.
 func TestConfirmingReplicaCountsAsLinked(t *testing.T) {
-	reply := []byte(integer(0) + array(bulk("master"), integer(7), array()) + integer(1))
-	if result, done, err := parseAckResult(reply); result != (ackResult{acked: 1, linked: 1}) || !done || err != nil {
-		t.Errorf("parseAckResult = %+v, %v, %v; want 1 acked, 1 linked, done", result, done, err)
-	}
-	for n := range reply {
-		if _, done, err := parseAckResult(reply[:n]); done || err != nil {
-			t.Errorf("parseAckResult(%q): done = %v, err = %v; want false, nil", reply[:n], done, err)
+	var result ackResult
+	for i, reply := range []string{integer(0), array(bulk("master"), integer(7), array()), integer(1)} {
+		if done, err := result.add([]byte(reply)); done != (i == 2) || err != nil {
+			t.Errorf("after %q: done = %v, err = %v", reply, done, err)
 		}
+	}
+	if result.acked != 1 || result.linked != 1 {
+		t.Errorf("result = %+v, want 1 acked and 1 linked", result)
 	}
 }
 

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
-	"holdfast/proxy/internal/sys"
+	"holdfast/proxy/internal/connect"
 )
 
 // A session that needs an upstream joins a shared one, takes a spare, or waits for a new one. This
@@ -24,7 +24,7 @@ func (l *loop) tryAttach(s *session) {
 	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
 		return
 	}
-	req := dialRequest{session: s, backend: backend, view: backend.view, ctx: backend.ctx, tunnel: s.listener.tunnel}
+	req := dialRequest{role: roleExclusive, session: s, backend: backend, view: backend.view, ctx: backend.ctx}
 	if !s.listener.tunnel {
 		if s.state.RESP3() {
 			req.proto = 3
@@ -101,7 +101,7 @@ func (l *loop) dialShared(s *session) {
 	if l.leaseIfRevoked(s) {
 		return
 	}
-	req := dialRequest{pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
+	req := dialRequest{role: roleShared, pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
 	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, s.membership.targetKey == nil))
 	pool.dialing = true
 	l.enqueueDial(req)
@@ -114,20 +114,20 @@ func (l *loop) attachTo(s *session, u *upstream) bool {
 	switch {
 	case s.hasPlainState():
 		u.stateVersion = s.state.Version() // no state to replay
-	case u.shared != nil || u.stateVersion != s.state.Version():
+	case u.isShared() || u.stateVersion != s.state.Version():
 		return false
 	}
 	s.upstream = u
 	l.setPhase(s, phaseAttached)
-	if u.shared != nil {
+	if u.isShared() {
 		u.shared.addMember(s)
 	} else {
-		u.session = s
+		u.role, u.session = roleExclusive, s
 	}
 	if s.pending != nil {
 		s.pending.Rewind()
 		s.stopwatch.sentAt = 0
-		if u.shared != nil {
+		if u.isShared() {
 			l.restoreLabels(s)
 		}
 		if s.hasPendingWrite() {
@@ -138,28 +138,26 @@ func (l *loop) attachTo(s *session, u *upstream) bool {
 }
 
 // onSharedDialed handles the result of a dial for a shared pool or for the auth probe.
-func (l *loop) onSharedDialed(req dialRequest, res dialResult) {
-	backend, pool, isAuthProbe := req.backend, req.pool, req.pool == &req.backend.authProbe.sharedPool
+func (l *loop) onSharedDialed(req dialRequest, c *connect.Conn, err error) {
+	backend, pool, isAuthProbe := req.backend, req.pool, req.role == roleAuthProbe
 	pool.dialing = false
 	defer backend.removePoolIfEmpty(pool)
-	if isAuthProbe && (res.err != nil || req.view != backend.master.tracker.View()) {
+	if isAuthProbe && (err != nil || req.view != backend.master.tracker.View()) {
 		backend.authProbe.requeue()
 	}
 	switch {
-	case res.err != nil:
-		l.onDialError(req, res.err)
+	case err != nil:
+		l.onDialError(req, err)
 		return
 	case req.view != backend.view || req.view != backend.master.tracker.View():
-		sys.Close(res.FD)
 		l.retryWaiters(pool)
 		return
 	}
-	u := &upstream{backend: backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified}
-	switch {
-	case !l.registerUpstream(req, u):
+	switch u := l.addMasterUpstream(req, c); {
+	case u == nil:
 	case isAuthProbe:
-		l.completeAuthProbe(u, res.LoginRequired)
-	case res.LoginRequired:
+		l.completeAuthProbe(u, c.LoginRequired)
+	case c.LoginRequired:
 		l.closeUpstream(u)
 		l.requireLoginOfWaiters(pool)
 	default:
@@ -169,7 +167,7 @@ func (l *loop) onSharedDialed(req dialRequest, res dialResult) {
 
 // addToSharedPool makes an upstream available to all sessions of the pool.
 func (l *loop) addToSharedPool(pool *sharedPool, u *upstream) {
-	u.session, u.shared = nil, &sharedState{pool: pool}
+	u.role, u.session, u.shared = roleShared, nil, &sharedState{pool: pool}
 	pool.upstreams = append(pool.upstreams, u)
 	l.proxy.sharedUpstreams.Add(1)
 	if u.backend.master.server.Table() == nil {
@@ -212,50 +210,45 @@ func (l *loop) requireLoginOfWaiters(pool *sharedPool) {
 
 // onExclusiveDialed handles the result of a dial for one session. The connection is closed if the
 // session no longer needs it.
-func (l *loop) onExclusiveDialed(req dialRequest, res dialResult) {
+func (l *loop) onExclusiveDialed(req dialRequest, c *connect.Conn, err error) {
 	s := req.session
 	if !req.stillWanted() {
-		if res.FD >= 0 {
-			sys.Close(res.FD)
-		}
 		return
 	}
 	l.setPhase(s, phaseWaiting)
 	switch {
-	case res.err != nil:
-		l.onDialError(req, res.err)
+	case err != nil:
+		l.onDialError(req, err)
 	case req.view != req.backend.master.tracker.View():
-		sys.Close(res.FD)
 		l.tryAttach(s)
-	case req.backend.master.hasReservedSlot(l.now):
-		sys.Close(res.FD) // leave the slot to a shared upstream
-	case res.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
-		sys.Close(res.FD)
+	case req.backend.master.hasReservedSlot(l.now): // leave the slot to a shared upstream
+	case c.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
 	default:
-		l.attachExclusive(req, res)
+		l.attachExclusive(req, c)
 	}
 }
 
 // attachExclusive attaches a session to the upstream that was dialed for it.
-func (l *loop) attachExclusive(req dialRequest, res dialResult) {
+func (l *loop) attachExclusive(req dialRequest, c *connect.Conn) {
 	s := req.session
-	u := &upstream{backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified, stateVersion: req.stateVersion, tainted: s.state.Tracks()}
-	if !l.registerUpstream(req, u) {
+	u := l.addMasterUpstream(req, c)
+	if u == nil {
 		return
 	}
+	u.stateVersion, u.tainted = req.stateVersion, s.state.Tracks()
 	if req.stateVersion != s.state.Version() || !l.attachTo(s, u) { // the session's state changed during the dial
 		l.closeUpstream(u)
 		l.tryAttach(s)
 		return
 	}
 	if s.isAnonymous() && !s.listener.tunnel {
-		s.setLoginRequired(res.LoginRequired)
+		s.setLoginRequired(c.LoginRequired)
 	}
 	if s.state.TakeInvalidation() && !l.send(s, []byte(pushInvalidateAll)) {
 		return
 	}
-	if len(res.Messages) > 0 {
-		l.handleReplies(u, append(l.buf[:0], res.Messages...), 0)
+	if len(c.Messages) > 0 {
+		l.handleReplies(u, append(l.buf[:0], c.Messages...), 0)
 	}
 	if s.upstream == u {
 		l.flush(s)
@@ -268,28 +261,18 @@ func (l *loop) attachExclusive(req dialRequest, res dialResult) {
 	}
 }
 
-// registerUpstream adds a newly dialed upstream to the loop, and reports whether it succeeded.
-func (l *loop) registerUpstream(req dialRequest, u *upstream) bool {
-	if _, err := l.registerFD(u.fd, nil, u); err != nil {
-		l.closeAndUnregisterFD(u.fd)
+// addMasterUpstream adds a connection that was dialed to a master, as a spare. It returns nil if that
+// fails.
+func (l *loop) addMasterUpstream(req dialRequest, c *connect.Conn) *upstream {
+	backend := req.backend
+	u, err := l.addUpstream(roleSpare, backend, req.view, c)
+	if err != nil {
 		l.onDialError(req, err)
-		return false
+		return nil
 	}
-	l.initUpstream(u)
-	req.backend.nextDialAt, req.backend.backoff, req.backend.lastDialError = time.Time{}, 0, ""
-	req.backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
-	req.backend.lastReplyAt = l.now
-	return true
-}
-
-// tcpUserTimeout is how long data sent to a node may remain unacknowledged by TCP.
-const tcpUserTimeout = time.Minute
-
-// initUpstream configures and counts a new upstream.
-func (l *loop) initUpstream(u *upstream) {
-	sys.SetUserTimeout(u.fd, tcpUserTimeout)
-	u.backend.counters.add(statUpstreamsOpened, 1)
-	l.proxy.upstreams.Add(1)
+	backend.nextDialAt, backend.backoff, backend.lastDialError, backend.lastReplyAt = time.Time{}, 0, "", l.now
+	backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
+	return u
 }
 
 // requestUpstream attaches a session to an upstream, or makes it wait for one.

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"syscall"
 	"time"
 
 	"holdfast/proxy/command"
@@ -29,6 +28,7 @@ type authProbe struct {
 	sharedPool            // queues the sessions that wait for a result, like sessions waiting for an upstream
 	covered    []*session // the sessions that the probe in flight covers
 	upstream   *upstream  // the spare on which the probe was sent; nil if none
+	wasReset   bool       // the first reply has arrived
 	sentAt     time.Time
 
 	resetUnsupported bool      // the node does not support RESET, so each probe needs a new connection
@@ -80,13 +80,13 @@ func (l *loop) sendAuthProbe(backend *backend) {
 	if u := backend.spares.findAnonymous(); u != nil && !probe.resetUnsupported {
 		backend.spares.remove(u)
 		if n, _ := l.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
-			probe.upstream = u
+			probe.upstream, probe.wasReset, u.role = u, false, roleAuthProbe
 			return
 		}
 		l.closeUpstream(u)
 	}
 	probe.dialing = true
-	l.enqueueDial(dialRequest{pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
+	l.enqueueDial(dialRequest{role: roleAuthProbe, pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
 }
 
 // findAnonymous returns a spare that has no login, or nil.
@@ -99,26 +99,21 @@ func (p *sparePool) findAnonymous() *upstream {
 	return nil
 }
 
-// readAuthProbeReply reads the two single-line replies to cmdAuthProbe.
-func (l *loop) readAuthProbeReply(u *upstream) {
+// handleAuthProbeReply is handleReply for the two replies to cmdAuthProbe.
+func (l *loop) handleAuthProbeReply(u *upstream, in *replyBuffer) bool {
 	probe := &u.backend.authProbe
-	n, _, errno := l.readFrom(u.fd, u.tls, l.buf)
-	if errno == syscall.EAGAIN {
-		return
-	}
-	u.in = append(u.in, l.buf[:n]...)
-	resetReply, pingReply, _ := bytes.Cut(u.in, []byte("\r\n"))
-	switch end := bytes.Index(pingReply, []byte("\r\n")); {
-	case n > 0 && end < 0:
-		return
-	case n == 0 || end != len(pingReply)-2 || string(resetReply) != "+RESET":
-		probe.resetUnsupported = probe.resetUnsupported || n > 0
+	switch {
+	case !probe.wasReset && string(in.reply()) == "+RESET\r\n":
+		probe.wasReset = true
+		return true
+	case !probe.wasReset || in.end < len(in.data):
+		probe.resetUnsupported = true
 		l.abortAuthProbe(u.backend)
-		return
+	default:
+		probe.upstream, u.label = nil, u.label.Unnamed()
+		l.completeAuthProbe(u, bytes.HasPrefix(in.reply(), []byte("-NOAUTH")))
 	}
-	probe.upstream, u.in = nil, nil
-	u.label = u.label.Unnamed()
-	l.completeAuthProbe(u, bytes.HasPrefix(pingReply, []byte("-NOAUTH")))
+	return false
 }
 
 // completeAuthProbe applies a probe's result to the sessions that it covers, and keeps the

@@ -100,7 +100,7 @@ func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) 
 			return fmt.Appendf(nil, ":%d\r\n", s.id)
 		}
 	case "getname":
-		if u.shared != nil || u.wrongLabel && s.state.Known() {
+		if u.isShared() || u.wrongLabel && s.state.Known() {
 			return []byte(getNameReply(s.state))
 		}
 	case "info", "list":

@@ -168,7 +168,7 @@ func (l *loop) findClients(m *master, ids []uint64, needsExclusive bool, retries
 		if _, named := slices.BinarySearch(ids, s.id); !named {
 			continue
 		}
-		exclusive := s.upstream != nil && s.sharedState() == nil
+		exclusive := s.upstream.isExclusive()
 		if found[s.id] = 0; exclusive {
 			found[s.id] = s.upstream.id
 		}

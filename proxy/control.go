@@ -218,7 +218,7 @@ func (l *loop) unblockClients() {
 			}
 			for _, u := range refused {
 				u.unblock = unblockRefused
-				if l.slots[u.fd].upstream == u && u.session != nil && l.shouldCloseWhenIdle(u.session) && !u.writeShutdown {
+				if l.ownsUpstream(u) && u.session != nil && l.shouldCloseWhenIdle(u.session) && !u.writeShutdown {
 					u.closeWrite()
 				}
 			}

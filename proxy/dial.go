@@ -26,17 +26,17 @@ const (
 // dialRequest describes an upstream to open. It contains copies of what the dialing goroutine
 // needs, because only the loop may access the session.
 type dialRequest struct {
-	session      *session // set for an exclusive upstream; pool is set for a shared one
-	pool         *sharedPool
-	replica      *replicaConn // nil for a connection to the master
-	control      *controlConn // nil for a connection that carries client commands
+	role         upstreamRole
+	session      *session     // roleExclusive
+	pool         *sharedPool  // roleShared and roleAuthProbe
+	replica      *replicaConn // roleReplica
+	control      *controlConn // roleControl
 	backend      *backend
 	view         *sentinel.View
 	ctx          context.Context // cancelled when the View is superseded
 	replayPlan   connect.Plan
 	fallback     connect.Plan // tried if the node refuses the first plan; has no steps if there is no fallback
 	proto        int
-	tunnel       bool               // only connect, without a handshake
 	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
 	stateVersion uint32             // version of the session state that the steps replay
 	seq          uint32             // the session's wait.dialSeq; the request is stale once that changes
@@ -79,46 +79,38 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 func (p *Proxy) connectSpec(req dialRequest) connect.Spec {
 	purpose := connect.Shared
 	switch {
-	case req.tunnel:
-		purpose = connect.Tunnel
-	case req.session != nil:
-		purpose = connect.Exclusive
-	case req.replica != nil:
+	case req.role == roleReplica:
 		purpose = connect.ReplicaReads
-	case req.control != nil:
+	case req.role == roleControl:
 		purpose = connect.Control
+	case req.role == roleExclusive && req.session.listener.tunnel:
+		purpose = connect.Tunnel
+	case req.role == roleExclusive:
+		purpose = connect.Exclusive
 	}
 	m := req.backend.master
 	return connect.Spec{Purpose: purpose, Nodes: p.nodes, Timeout: p.nodeTimeout, View: req.view, Role: m.role, Tracker: m.tracker, Server: &m.server,
 		RESP3: req.proto == 3, Plan: req.replayPlan, Fallback: req.fallback}
 }
 
-// dialResult is the result of runDial.
-type dialResult struct {
-	connect.Conn
-	err error
-}
-
 // enqueueDial queues a dial. Connections that serve many clients are dialed first.
 func (l *loop) enqueueDial(req dialRequest) {
 	if req.session == nil {
-		l.sharedDials = append(l.sharedDials, req)
+		l.sharedDials.push(req)
 	} else {
-		l.exclusiveDials = append(l.exclusiveDials, req)
+		l.exclusiveDials.push(req)
 	}
 	l.startQueuedDials()
 }
 
 // startQueuedDials starts queued dials, up to maxConcurrentDials.
 func (l *loop) startQueuedDials() {
-	for l.activeDials < maxConcurrentDials && len(l.sharedDials)+len(l.exclusiveDials) > 0 {
+	for l.activeDials < maxConcurrentDials && l.sharedDials.len()+l.exclusiveDials.len() > 0 {
 		queue := &l.exclusiveDials
-		if len(l.sharedDials) > 0 {
+		if l.sharedDials.len() > 0 {
 			queue = &l.sharedDials
 		}
-		req := (*queue)[0]
-		(*queue)[0] = dialRequest{}
-		*queue = (*queue)[1:]
+		req := queue.pop()
 		switch {
 		case req.pool != nil && req.view != req.backend.view:
 			req.pool.dialing = false
@@ -130,39 +122,41 @@ func (l *loop) startQueuedDials() {
 			l.tryAttach(req.session)
 		case !l.reserveFD(req):
 			l.activeDials++
-			l.post(func(l *loop) { l.onDialed(req, dialResult{Conn: connect.Conn{FD: -1}, err: errFDLimit}) })
+			l.post(func(l *loop) { l.onDialed(req, &connect.Conn{FD: -1}, errFDLimit) })
 		default:
 			l.activeDials++
-			go l.runDial(req)
+			go l.runDial(req, l.proxy.connectSpec(req))
 		}
 	}
 }
 
 // runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
 // bounded by the dial and handshake timeouts.
-func (l *loop) runDial(req dialRequest) {
-	var res dialResult
-	res.Conn, res.err = connect.Open(req.ctx, l.proxy.connectSpec(req))
-	if !l.post(func(l *loop) { l.onDialed(req, res) }) && res.FD >= 0 {
-		sys.Close(res.FD)
+func (l *loop) runDial(req dialRequest, spec connect.Spec) {
+	c, err := connect.Open(req.ctx, spec)
+	if !l.post(func(l *loop) { l.onDialed(req, &c, err) }) && c.FD >= 0 {
+		sys.Close(c.FD)
 	}
 }
 
-// onDialed dispatches the result of runDial.
-func (l *loop) onDialed(req dialRequest, res dialResult) {
+// onDialed dispatches the result of runDial, and closes the connection if it is no longer needed.
+func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 	l.activeDials--
-	switch {
-	case req.replica != nil:
-		l.onReplicaDialed(req, res)
-	case req.control != nil:
-		l.onControlConnDialed(req.control, res)
-	case req.pool != nil:
-		l.onSharedDialed(req, res)
-	default:
-		l.onExclusiveDialed(req, res)
+	switch req.role {
+	case roleReplica:
+		l.onReplicaDialed(req, c, err)
+	case roleControl:
+		l.onControlConnDialed(req.control, c, err)
+	case roleShared, roleAuthProbe:
+		l.onSharedDialed(req, c, err)
+	case roleExclusive:
+		l.onExclusiveDialed(req, c, err)
 		l.finishPriorityDial(req)
 	}
-	if res.err != errFDLimit {
+	if c.FD >= 0 {
+		sys.Close(c.FD)
+	}
+	if err != errFDLimit {
 		l.proxy.fds.dialing.Add(-1)
 	}
 	l.startQueuedDials()

@@ -48,7 +48,7 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 		return 0
 	}
 	for s := range l.sessionsOf(backend) {
-		if s.listener.shared && s.upstream != nil && s.sharedState() == nil && (victim == nil || cost(s) <= cost(victim)) {
+		if s.listener.shared && s.upstream.isExclusive() && (victim == nil || cost(s) <= cost(victim)) {
 			victim = s // ties go to the highest descriptor, which is usually the newest client
 		}
 	}

@@ -22,7 +22,7 @@ func TestSlowClientDoesNotBlockLastUpstream(t *testing.T) {
 			eventually(t, "the shared connection to stall", func() (stalled bool) {
 				env.proxy.forEachSession(func(l *loop, s *session) {
 					l.pruneSpares(s.backend, true)
-					stalled = stalled || s.sharedState() != nil && s.upstream.throttled && s.sharedState().isStalled(l.now)
+					stalled = stalled || s.sharedState() != nil && s.upstream.throttled && s.upstream.isStalled(l.now)
 				})
 				return stalled
 			})

@@ -125,7 +125,7 @@ func (l *loop) closeIfIdle(s *session) (closed bool) {
 // isOnlyBlocking reports whether the only command in flight is a blocking one, such as BLPOP.
 func (s *session) isOnlyBlocking() bool {
 	u, p := s.upstream, s.pending
-	return u != nil && u.shared == nil && !u.writeShutdown && p != nil && p.Len() == 1 && p.CurrentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
+	return u.isExclusive() && !u.writeShutdown && p != nil && p.Len() == 1 && p.CurrentFullySent() && len(s.in.buf) == 0 && !s.state.InMulti() &&
 		s.backend.master.server.Table().Reissue(p.CurrentCommand(), 0) != nil
 }
 

@@ -107,7 +107,7 @@ func (s *session) cannotMigrate(now time.Time) bool {
 	}
 	isLatestID := func(arg []byte) bool { return string(arg) == "$" } // XREAD BLOCK 0 STREAMS key $
 	return s.tls != nil || s.relayedBy != nil || s.listener.tunnel || !s.state.Known() || s.pin.unknownState || s.clientRefs.redirectID != 0 ||
-		u != nil && u.shared == nil && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.CurrentCommand()), isLatestID)
+		u.isExclusive() && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.CurrentCommand()), isLatestID)
 }
 
 // isBlocked reports whether the client is blocked on the master in a command such as BLPOP. It must
@@ -120,7 +120,7 @@ func (s *session) isBlocked(now time.Time) bool {
 // losing anything.
 func (s *session) canDropUpstream() bool {
 	u := s.upstream
-	return u == nil || u.shared != nil || len(u.in) == 0 && !u.readPending && (s.pending == nil || s.pending.NothingSent())
+	return !u.isExclusive() || len(u.in) == 0 && !u.readPending && (s.pending == nil || s.pending.NothingSent())
 }
 
 // FreeClientSlots returns how many more clients may connect.

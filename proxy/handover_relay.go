@@ -144,7 +144,7 @@ func (l *loop) relayToClient(r *relay) {
 	if r.sessionEOF = n == 0; r.sessionEOF {
 		return
 	}
-	r.toClient = bytes.Clone(r.write(r.clientFD, l.encrypt(r.tls, chunk[:n])))
+	r.toClient = bytes.Clone(r.write(r.clientFD, r.tls.Encrypt(chunk[:n], &l.tlsBuf)))
 	if n == len(chunk) || r.sessionClosed {
 		l.poller.Rearm(r.pairFD, l.slots[r.pairFD].gen)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/snapshot"
@@ -48,7 +49,7 @@ func (s *session) cannotHandOver() bool {
 		return true
 	}
 	u := s.upstream
-	return u != nil && u.shared == nil && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
+	return u.isExclusive() && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
 }
 
 // maxHandoverBacklog is the largest backlog that is handed over with its session. A session with a
@@ -69,7 +70,7 @@ func (s *session) isQuiescent() bool {
 		return false
 	case s.upstream == nil:
 		return s.pending == nil || len(s.pending.Unsent()) == len(s.pending.Bytes())
-	case s.upstream.shared != nil:
+	case s.upstream.isShared():
 		return s.pending == nil
 	}
 	return s.upstream.isQuiescent() && !s.state.ExecInProgress()
@@ -101,7 +102,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	if s.isQuiescing(l.now) {
 		c.lastServedAt = s.closure.quiesceStartedAt
 	}
-	if u := s.upstream; u != nil && u.shared == nil {
+	if u := s.upstream; u.isExclusive() {
 		snap.Upstream = &snapshot.Upstream{Process: snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: uint8(u.unblock), In: u.in}
 		c.Files = append(c.Files, u.fd)
 	}
@@ -295,15 +296,13 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 // that node is no longer the master, the commands in flight are recovered as in a failover.
 func (l *loop) restoreUpstream(s *session, fd int, saved *snapshot.Upstream, pending *inflight.Queue) {
 	backend := s.backend
-	u := &upstream{backend: backend, fd: fd, id: saved.ID, view: viewOf(&saved.Process, backend.view), roleVerified: saved.RoleVerified, tainted: saved.Tainted || s.usesProxyLogin(), unblock: unblockState(saved.Unblock), in: saved.In, stateVersion: s.state.Version(), readPending: true}
-	if _, err := l.registerFD(fd, nil, u); err != nil {
-		l.closeAndUnregisterFD(fd)
+	u, err := l.addUpstream(roleSpare, backend, viewOf(&saved.Process, backend.view), &connect.Conn{FD: fd, ID: saved.ID, RoleVerified: saved.RoleVerified})
+	if err != nil {
 		s.pending = pending
 		l.recoverAndDetach(s)
 		return
 	}
-	backend.counters.add(statUpstreamsOpened, 1)
-	l.proxy.upstreams.Add(1)
+	u.tainted, u.unblock, u.in, u.stateVersion, u.readPending = saved.Tainted || s.usesProxyLogin(), unblockState(saved.Unblock), saved.In, s.state.Version(), true
 	u.scanner.Scan(u.in) // restore the scanner's position in the partial reply
 	l.attachTo(s, u)
 	s.pending, s.lastSend.writeUpstream = pending, u

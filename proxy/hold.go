@@ -68,7 +68,7 @@ func (l *loop) cancelHold(s *session) {
 func (l *loop) writeClosedExpired(s *session) bool {
 	timeout := l.waitTimeout(s)
 	if s.in.eof && s.upstream != nil && (s.pending == nil || len(s.pending.Unsent()) == 0) {
-		if timeout = l.proxy.nodeTimeout; s.sharedState() != nil {
+		if timeout = l.proxy.nodeTimeout; s.upstream.isShared() {
 			timeout = 0
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -43,22 +44,18 @@ type loop struct {
 	nextDeadline time.Time  // no session in timed has an earlier one
 	buffers      bufferPool
 
-	readQueue  []*upstream // shared upstreams that may have more to read
-	flushQueue []*upstream // shared upstreams to be written, or retired, at the end of this round
+	readQueue  []*upstream // may have more to read
+	flushQueue []*upstream // to be written, or retired, at the end of this round
 	watched    []*upstream // checked for stalls, because they expect replies or recently did
 	stalled    bool        // one of them was stalled at the last tick
 
-	activeReplicas    []*replicaConn // with batches in flight
-	replicaFlushQueue []*replicaConn // to be written at the end of this round
-	replicaReadQueue  []*replicaConn // may have more to read
-	freeBatches       []*readBatch   // finished, for reuse
+	freeBatches []*readBatch // finished, for reuse
 
-	sharedDials    []dialRequest // queued dials that are not for one session; started first
-	exclusiveDials []dialRequest // queued dials for exclusive upstreams
-	activeDials    int           // number of running runDial goroutines
+	sharedDials    fifo[dialRequest] // queued dials that are not for one session; started first
+	exclusiveDials fifo[dialRequest] // queued dials for exclusive upstreams
+	activeDials    int               // number of running runDial goroutines
 
 	fastAccepted int // commands accepted by acceptFastPath whose bytes commitFastPath has not stored yet
-	fastAnswered int // commands completed by completeFastPath that countFastPath has not counted yet
 
 	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer
@@ -141,8 +138,8 @@ func (l *loop) post(task func(*loop)) bool {
 func (l *loop) run() {
 	defer l.shutdown()
 	for !l.draining || l.numSessions+l.numRelays > 0 || l.activeDials > 0 {
-		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.readQueue) == 0 && len(l.replicaReadQueue) == 0))
-		if len(l.flushQueue)+len(l.replicaFlushQueue) > 0 {
+		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.readQueue) == 0))
+		if len(l.flushQueue) > 0 {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
@@ -151,7 +148,6 @@ func (l *loop) run() {
 		}
 		l.sendAckRequests()
 		l.flushQueued()
-		l.flushReplicas()
 		l.resetTimer()
 		if l.proxy.afterRound != nil {
 			l.proxy.afterRound(l)
@@ -188,7 +184,6 @@ func (l *loop) resumeDeferred() {
 		}
 	}
 	l.readQueued()
-	l.readQueuedReplicas()
 }
 
 // dispatch passes an event to the owner of its descriptor.
@@ -240,7 +235,7 @@ func (l *loop) shutdown() {
 	}
 	for fd := range l.slots {
 		if u := l.slots[fd].upstream; u != nil {
-			if u.shared != nil {
+			if u.isShared() {
 				l.proxy.sharedUpstreams.Add(-1)
 			}
 			l.closeUpstream(u)
@@ -304,4 +299,14 @@ func (l *loop) maxSessionBy(size func(*session) int) (largest *session) {
 		}
 	}
 	return largest
+}
+
+// readFrom reads from a peer, decrypting if it uses TLS. full reports that more data may be
+// available for which no event will arrive. At EOF, both n and errno are 0.
+func (l *loop) readFrom(fd int, t *tlsio.Conn, buf []byte) (n int, full bool, errno syscall.Errno) {
+	if t == nil {
+		n, errno = sys.Read(fd, buf)
+		return n, n == len(buf), errno
+	}
+	return t.Read(fd, buf, &l.tlsBuf)
 }

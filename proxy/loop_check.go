@@ -65,9 +65,9 @@ func (l *loop) checkWorkQueues() error {
 	switch {
 	case l.activeDials < 0 || l.activeDials > maxConcurrentDials:
 		return fmt.Errorf("dials: %d are counted as active", l.activeDials)
-	case len(l.sharedDials)+len(l.exclusiveDials) > 0 && l.activeDials < maxConcurrentDials:
+	case l.sharedDials.len()+l.exclusiveDials.len() > 0 && l.activeDials < maxConcurrentDials:
 		return errors.New("dials: one is queued although it could start")
-	case l.fastAccepted != 0 || l.fastAnswered != 0:
+	case l.fastAccepted != 0:
 		return errors.New("counters: commands of the fast path were not counted in their round")
 	}
 	return nil
@@ -84,7 +84,7 @@ func (l *loop) checkLoopCounters() error {
 			retained += s.in.retainedBytes
 		} else if u := l.slots[fd].upstream; u != nil {
 			upstreams++
-			shared += oneIf(u.shared != nil)
+			shared += oneIf(u.isShared())
 		}
 	}
 	switch {

@@ -54,7 +54,7 @@ func (l *loop) checkPhase(s *session) error {
 	case u == nil:
 	case !l.ownsUpstream(u) || u.backend != s.backend:
 		return errors.New("descriptors: the session's upstream is closed or belongs to another master")
-	case u.shared == nil && u.session != s:
+	case u.isExclusive() && u.session != s:
 		return errors.New("membership: the session's exclusive upstream belongs to another session")
 	}
 	return nil
@@ -90,7 +90,7 @@ func (l *loop) checkMembership(s *session) error {
 }
 
 func (o *replyOrder) numRepliesFor(s *session) (n int) {
-	for _, run := range o.runs[o.head:] {
+	for _, run := range o.runs.items() {
 		if run.session == s {
 			n += run.count
 		}
@@ -156,7 +156,7 @@ func (l *loop) checkPendingWakeUp(s *session) error {
 			return errors.New("wake-up: refused commands await no reply, but no retry is scheduled")
 		}
 	case s.wait.woken: // the commands that label a spare are sent with the client's next one
-	case len(p.Unsent()) > 0 && (u.shared == nil && !u.writeBlocked || u.shared != nil && !s.membership.queued):
+	case len(p.Unsent()) > 0 && (u.isExclusive() && !u.writeBlocked || u.isShared() && !s.membership.queued):
 		return errors.New("wake-up: the session has unsent commands, but is neither a writer nor waiting for a full socket")
 	}
 	return nil
@@ -193,7 +193,7 @@ func (l *loop) checkReadBatch(s *session) error {
 	if b == nil {
 		return nil
 	}
-	if r := b.replica; b.session != s || r.upstream == nil || occurrences(r.inFlight[r.head:], b)+occurrences(r.answered, b) != 1 {
+	if r := b.replica; b.session != s || r.upstream == nil || occurrences(r.inFlight.items(), b)+occurrences(r.answered, b) != 1 {
 		return errors.New("replica reads: the session waits for a batch that is not in flight exactly once")
 	}
 	return nil

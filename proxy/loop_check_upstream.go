@@ -6,20 +6,19 @@ import (
 	"slices"
 )
 
-// ownsUpstream reports whether u is open in this loop.
-func (l *loop) ownsUpstream(u *upstream) bool {
-	return u.fd < len(l.slots) && l.slots[u.fd].upstream == u
-}
-
 // checkUpstream checks an open upstream according to its use. One that nothing refers to is a
 // leaked descriptor.
 func (l *loop) checkUpstream(fd int, u *upstream) error {
 	switch {
 	case u.fd != fd || l.slots[fd].relay != nil:
 		return fmt.Errorf("descriptors: the upstream is in slot %d, which is not its own", fd)
-	case u.replica != nil:
+	case (u.shared != nil) != (u.role == roleShared) || (u.replica != nil) != (u.role == roleReplica) || (u.control != nil) != (u.role == roleControl):
+		return errors.New("role: the upstream's fields belong to another role")
+	case occurrences(l.watched, u) != oneIf(u.watched) || occurrences(l.flushQueue, u) != oneIf(u.flushScheduled):
+		return errors.New("queues: the upstream's flags disagree with the watch list or the flush queue")
+	case u.role == roleReplica:
 		return l.checkReplicaConn(u)
-	case u.control != nil:
+	case u.role == roleControl:
 		if u.control.upstream != u || u.control.tracker.control != u.control {
 			return errors.New("descriptors: a control connection is open, but its ack tracker does not use it")
 		}
@@ -28,13 +27,10 @@ func (l *loop) checkUpstream(fd int, u *upstream) error {
 	if err := u.checkView(); err != nil {
 		return err
 	}
-	if n := occurrences(l.watched, u); n != oneIf(u.watched) {
-		return fmt.Errorf("queues: the upstream is %d times in the watch list, and watched is %t", n, u.watched)
-	}
 	switch {
-	case u.shared != nil:
+	case u.isShared():
 		return l.checkShared(u)
-	case u.session != nil:
+	case u.isExclusive():
 		return l.checkExclusiveUpstream(u)
 	case occurrences(u.backend.spares.upstreams, u)+oneIf(u.backend.authProbe.upstream == u) != 1:
 		return errors.New("descriptors: an unused upstream is not listed exactly once as a spare")
@@ -72,7 +68,7 @@ func (l *loop) checkShared(u *upstream) error {
 			return errors.New("membership: a member of the shared upstream has left it or is listed twice")
 		}
 	}
-	for _, run := range sh.replyOrder.runs[sh.replyOrder.head:] {
+	for _, run := range sh.replyOrder.runs.items() {
 		if run.session == nil || run.count <= 0 {
 			return errors.New("reply order: a run is empty or has no owner")
 		}
@@ -82,8 +78,6 @@ func (l *loop) checkShared(u *upstream) error {
 		return errors.New("membership: the shared upstream is not listed exactly once in a pool of its backend")
 	case sh.orderCheckOwner != nil && sh.orderCheckOwner.upstream != u:
 		return errors.New("reply order: the session that carries the order check has left")
-	case sh.flushScheduled != slices.Contains(l.flushQueue, u):
-		return errors.New("queues: flushScheduled disagrees with the flush queue")
 	}
 	return l.checkSharedWakeUp(u)
 }
@@ -96,7 +90,7 @@ func (l *loop) checkSharedWakeUp(u *upstream) error {
 	switch {
 	case u.readPending && u.state < upstreamClosedByNode && !awaitsClient && !slices.Contains(l.readQueue, u):
 		return errors.New("wake-up: the shared upstream may have unread replies, but is neither queued nor throttled for a slow client")
-	case sh.flushScheduled:
+	case u.flushScheduled:
 	case u.usable() && !u.writeBlocked && len(sh.writers)+len(sh.orphanedBytes) > 0:
 		return errors.New("wake-up: the shared upstream has unsent commands, but its socket is not full")
 	case !sh.replyOrder.empty() && !u.watched:
@@ -112,13 +106,13 @@ func (l *loop) checkPools(backend *backend) error {
 			return errors.New("dials: a shared pool is marked as dialing, but no dial is in progress")
 		}
 		for _, u := range pool.upstreams {
-			if !l.ownsUpstream(u) || u.shared == nil || u.shared.pool != pool {
+			if !l.ownsUpstream(u) || u.isExclusive() || u.shared.pool != pool {
 				return errors.New("membership: a shared pool lists an upstream that is closed or not its own")
 			}
 		}
 	}
 	for _, u := range backend.spares.upstreams {
-		if !l.ownsUpstream(u) || !u.isSpare() || !u.usable() {
+		if !l.ownsUpstream(u) || u.role != roleSpare || !u.usable() {
 			return errors.New("membership: a spare is closed, in use or not usable")
 		}
 	}
@@ -151,20 +145,18 @@ func (l *loop) checkAckTracker(acks *ackTracker) error {
 // watched.
 func (l *loop) checkReplicaConn(u *upstream) error {
 	r := u.replica
-	if r.upstream != u || r.head > len(r.inFlight) {
-		return errors.New("replica reads: an open connection is not in use, or its cursor is out of range")
+	if r.upstream != u {
+		return errors.New("replica reads: an open connection is not in use")
 	}
-	for _, b := range r.inFlight[r.head:] {
+	for _, b := range r.inFlight.items() {
 		if b != nil && (b.replica != r || b.answered >= b.count || b.session != nil && b.session.readPos.batch != b) {
 			return errors.New("replica reads: a batch in flight is complete, or its session does not wait for it")
 		}
 	}
 	switch {
-	case occurrences(l.activeReplicas, r) != oneIf(r.active) || occurrences(l.replicaFlushQueue, r) != oneIf(r.flushScheduled):
-		return errors.New("queues: the flags of a replica connection disagree with the router's lists")
-	case !r.isIdle() && !r.active:
+	case !r.isIdle() && !u.watched:
 		return errors.New("wake-up: a replica connection expects replies, but is not watched for stalls")
-	case r.flushScheduled:
+	case r.upstream.flushScheduled:
 	case len(r.out) > 0 && !u.writeBlocked:
 		return errors.New("wake-up: a replica connection has unsent commands, but its socket is not full")
 	case len(r.answered) > 0 && r.isIdle():
@@ -175,6 +167,6 @@ func (l *loop) checkReplicaConn(u *upstream) error {
 
 // describe returns the upstream's state for the message of a failed check.
 func (u *upstream) describe() string {
-	return fmt.Sprintf("upstream on fd %d to %s: state %d, View %d of %d, shared %t, writeBlocked %t, readPending %t, throttled %t",
-		u.fd, u.view.Master, u.state, u.view.Seq, u.backend.view.Seq, u.shared != nil, u.writeBlocked, u.readPending, u.throttled)
+	return fmt.Sprintf("upstream on fd %d to %s: state %d, View %d of %d, role %d, writeBlocked %t, readPending %t, throttled %t",
+		u.fd, u.view.Master, u.state, u.view.Seq, u.backend.view.Seq, u.role, u.writeBlocked, u.readPending, u.throttled)
 }

@@ -26,7 +26,6 @@ func (l *loop) tick() {
 		l.checkAuthProbeStall(backend)
 	}
 	l.checkWatched()
-	l.checkStalledReplicas()
 	l.checkDeadlines()
 	l.unblockClients()
 	l.enforceHoldLimit()
@@ -46,7 +45,7 @@ func (l *loop) tickDelay() (delay time.Duration, ok bool) {
 	if soon {
 		return tickInterval, true
 	}
-	if len(l.watched)+len(l.activeReplicas) > 0 {
+	if len(l.watched) > 0 {
 		delay, ok = min(delay, stallThreshold), true
 	}
 	if len(l.timed) > 0 {

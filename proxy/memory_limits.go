@@ -65,8 +65,13 @@ func (l *loop) shouldThrottle(u *upstream) bool {
 	switch {
 	case u.nodeClosed:
 		return false
-	case u.shared == nil:
+	case u.isExclusive():
 		return l.isSlowClient(u.session)
+	case u.role == roleReplica:
+		s := u.replica.streamingSession()
+		return s != nil && !u.replica.hasQueuedBatches() && l.isSlowClient(s)
+	case !u.isShared():
+		return false
 	}
 	s := u.shared.slowClient
 	if s != nil && (s.upstream != u || !l.isSlowClient(s)) {

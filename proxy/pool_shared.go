@@ -70,13 +70,13 @@ func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 // for one.
 func (pool *sharedPool) pick(now time.Time) *upstream {
 	for _, u := range pool.upstreams {
-		if u.usable() && u.shared.leaseFor == nil && !u.shared.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
+		if u.usable() && u.shared.leaseFor == nil && !u.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
 			return u
 		}
 	}
 	if pool.key.lane == laneWrites && len(pool.upstreams) >= maxPausedUpstreams {
 		for _, u := range slices.Backward(pool.upstreams) {
-			if u.usable() && !u.shared.isOverdue(now, pausedWriteTimeout) {
+			if u.usable() && !u.isOverdue(now, pausedWriteTimeout) {
 				return u
 			}
 		}
@@ -90,7 +90,7 @@ func (pool *sharedPool) pick(now time.Time) *upstream {
 func (pool *sharedPool) reuseThrottled(now time.Time) {
 	for _, u := range pool.upstreams {
 		if u.throttled {
-			u.shared.lastProgressAt = now
+			u.lastProgressAt = now
 		}
 	}
 }
@@ -108,7 +108,7 @@ func (pool *sharedPool) isFull(now time.Time, limit int) bool {
 	}
 	active := 0
 	for _, u := range pool.upstreams {
-		if !u.shared.isStalled(now) {
+		if !u.isStalled(now) {
 			active++
 		}
 	}
@@ -156,7 +156,7 @@ func (l *loop) retire(u *upstream) {
 	u.backend.removePoolIfEmpty(pool)
 	l.proxy.sharedUpstreams.Add(-1)
 	reusable := u.isReusable() && !u.tainted && u.shared.replyOrder.empty()
-	u.session, u.shared = nil, nil
+	u.role, u.session, u.shared = roleSpare, nil, nil
 	if reusable {
 		u.key = pool.key
 		u.key.lane = laneDefault

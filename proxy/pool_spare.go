@@ -6,7 +6,6 @@ import (
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
-	"holdfast/proxy/internal/sys"
 )
 
 // sparePool keeps idle connections whose only state is their key and label (client name and
@@ -102,7 +101,7 @@ func (l *loop) enqueueInternal(s *session, cmd []byte) {
 
 // releaseAsSpare turns an upstream that a session no longer needs into a spare.
 func (l *loop) releaseAsSpare(u *upstream, s *session) {
-	u.session, u.key, u.label = nil, sessionKey(s), s.state.Label()
+	u.key, u.label = sessionKey(s), s.state.Label()
 	l.proxy.fds.lastReturnedAt.Store(l.now.UnixNano())
 	l.putSpare(u)
 }
@@ -111,6 +110,7 @@ func (l *loop) releaseAsSpare(u *upstream, s *session) {
 // superseded.
 func (l *loop) putSpare(u *upstream) {
 	u.endLease()
+	u.role, u.session = roleSpare, nil
 	p := &u.backend.spares
 	if len(p.upstreams) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
 		l.closeUpstream(u)
@@ -118,19 +118,6 @@ func (l *loop) putSpare(u *upstream) {
 	}
 	u.idleSince, u.stateVersion = l.now, 0
 	p.upstreams = append(p.upstreams, u)
-}
-
-// onSpareEvent handles an event on a spare. Unless it carries an auth probe, a spare only becomes
-// readable if the node closes it or sends something unexpected, so it is closed.
-func (l *loop) onSpareEvent(u *upstream, ev uint32) {
-	switch {
-	case ev&sys.EventRead == 0:
-	case u == u.backend.authProbe.upstream:
-		l.readAuthProbeReply(u)
-	default:
-		u.backend.spares.remove(u)
-		l.closeUpstream(u)
-	}
 }
 
 func (p *sparePool) remove(u *upstream) {

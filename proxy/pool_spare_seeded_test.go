@@ -99,7 +99,7 @@ func (env *testEnv) addSpares(v *sentinel.View) {
 }
 
 func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
-	req := dialRequest{backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
+	req := dialRequest{role: roleShared, backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
 		replayPlan: connect.Plan{Login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, IsClientLogin: k.isClientLogin}}
 	if k.db != 0 {
 		req.replayPlan.Steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
@@ -112,7 +112,8 @@ func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
 		return // the master is down or requires a login
 	}
 	env.runOnLoop(l, func(l *loop) {
-		if u := (&upstream{backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: v, roleVerified: res.RoleVerified, key: k}); l.registerUpstream(req, u) {
+		if u := l.addMasterUpstream(req, &res); u != nil {
+			u.key = k
 			l.putSpare(u)
 		}
 	})

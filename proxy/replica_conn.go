@@ -2,8 +2,6 @@ package proxy
 
 import (
 	"bytes"
-	"slices"
-	"syscall"
 	"time"
 
 	"holdfast/node"
@@ -34,39 +32,38 @@ type replicaConn struct {
 
 	masterVersion node.Version // the master's version when the replica was dialed and checked
 
-	out            []byte       // to be written
-	inFlight       []*readBatch // what the next replies belong to; a nil entry is an offset query
-	head           int          // index of the first unanswered entry in inFlight
-	answered       []*readBatch // answered batches whose clients wait for the next offset result
-	streamMode     streamMode   // how the rest of the current reply is handled
-	throttled      bool         // not being read, because its only client is slow
-	flushScheduled bool         // in loop.replicaFlushQueue
-	active         bool         // in loop.activeReplicas
+	out      []byte           // to be written
+	inFlight fifo[*readBatch] // what the next replies belong to; a nil entry is an offset query
+	answered []*readBatch     // answered batches whose clients wait for the next offset result
 
 	replInfo        replication.Info // from the last reply to cmdOffsetQuery
 	replInfoAt      time.Time        // when that reply arrived
 	lacksMasterData bool             // that reply showed that the replica does not have this master's data
 	lag             replication.Lag  // estimated replication lag
-	lastProgressAt  time.Time        // when the last reply arrived, or the first batch was queued after an idle period
 	counters        *replicaReadCounters
 }
 
-func (r *replicaConn) isIdle() bool { return r.head == len(r.inFlight) }
+func (r *replicaConn) isIdle() bool { return r.inFlight.len() == 0 }
 
-// load returns the number of batches and offset queries in flight.
-func (r *replicaConn) load() int { return len(r.inFlight) - r.head }
+// current returns the batch that the next reply belongs to, or nil if it belongs to none.
+func (r *replicaConn) current() *readBatch {
+	if r.isIdle() {
+		return nil
+	}
+	return r.inFlight.items()[0]
+}
 
 // streamingSession returns the session that has received only a part of a reply, or nil.
 func (r *replicaConn) streamingSession() *session {
-	if r.streamMode != streamReply {
+	if r.upstream.streamMode != streamReply {
 		return nil
 	}
-	return r.inFlight[r.head].session
+	return r.current().session
 }
 
 // hasQueuedBatches reports whether another batch is queued behind the first.
 func (r *replicaConn) hasQueuedBatches() bool {
-	return r.load() > 2 || r.load() == 2 && r.inFlight[r.head+1] != nil
+	return r.inFlight.len() > 2 || r.inFlight.len() == 2 && r.inFlight.items()[1] != nil
 }
 
 // isBetterThan reports whether r is a better choice than other, which may be nil.
@@ -74,15 +71,15 @@ func (r *replicaConn) isBetterThan(other *replicaConn) bool {
 	switch {
 	case other == nil || r.preferred != other.preferred:
 		return other == nil || r.preferred
-	case r.flushScheduled != other.flushScheduled:
-		return r.flushScheduled
+	case r.upstream.flushScheduled != other.upstream.flushScheduled:
+		return r.upstream.flushScheduled
 	}
-	return r.load() < other.load()
+	return r.inFlight.len() < other.inFlight.len()
 }
 
 // isReady reports whether commands may be written.
 func (r *replicaConn) isReady(now time.Time) bool {
-	return r.upstream != nil && r.eligible && !r.lacksMasterData && !now.Before(r.backoffUntil) && (r.isIdle() || now.Sub(r.lastProgressAt) <= stallThreshold)
+	return r.upstream != nil && r.eligible && !r.lacksMasterData && !now.Before(r.backoffUntil) && (r.isIdle() || now.Sub(r.upstream.lastProgressAt) <= stallThreshold)
 }
 
 // isLikelyCaughtUp reports whether the replica has reached the client's read position or may have
@@ -92,7 +89,7 @@ func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
 	if v := s.backend.view; !v.Serving() {
 		return r.replInfo.Covers(s.readPos.Position) && !r.replInfo.Syncing || r.replInfoAt.Before(v.Since) || r.replInfoAt.Before(time.Unix(0, s.readPos.observedAt))
 	}
-	if r.replInfo.Syncing && now.Sub(r.lastProgressAt) < replicaRefreshInterval {
+	if r.replInfo.Syncing && now.Sub(r.upstream.lastProgressAt) < replicaRefreshInterval {
 		return false
 	}
 	return r.replInfo.Covers(s.readPos.Position) || now.UnixNano()-s.readPos.observedAt >= int64(r.lag)
@@ -100,37 +97,24 @@ func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
 
 // queryOffset queues an offset query, unless the last entry in flight already is one.
 func (r *replicaConn) queryOffset() {
-	if r.offsetDenied || !r.isIdle() && r.inFlight[len(r.inFlight)-1] == nil {
+	if r.offsetDenied || !r.isIdle() && r.inFlight.items()[r.inFlight.len()-1] == nil {
 		return
 	}
 	r.out = append(r.out, cmdOffsetQuery...)
-	r.push(nil)
+	r.inFlight.push(nil)
 }
 
-// push appends a batch, or nil for an offset query, to inFlight.
-func (r *replicaConn) push(b *readBatch) {
-	if len(r.inFlight) == cap(r.inFlight) && r.head > len(r.inFlight)/2 {
-		n := copy(r.inFlight, r.inFlight[r.head:])
-		clear(r.inFlight[n:])
-		r.inFlight, r.head = r.inFlight[:n], 0
-	}
-	r.inFlight = append(r.inFlight, b)
-}
-
-// scheduleReplicaFlush schedules a write at the end of the round. The write starts with an offset query.
+// scheduleReplicaFlush schedules a write at the end of the round. The write starts with an offset
+// query.
 func (l *loop) scheduleReplicaFlush(r *replicaConn) {
 	if r.isIdle() {
-		r.lastProgressAt = l.now
+		r.upstream.lastProgressAt = l.now
 	}
-	if !r.flushScheduled {
-		r.flushScheduled = true
-		l.replicaFlushQueue = append(l.replicaFlushQueue, r)
+	if !r.upstream.flushScheduled {
 		r.queryOffset()
 	}
-	if !r.active {
-		r.active = true
-		l.activeReplicas = append(l.activeReplicas, r)
-	}
+	l.scheduleFlush(r.upstream)
+	l.watch(r.upstream)
 }
 
 // pollOffset queries the offset of a replica that is getting no batches, to detect when it becomes
@@ -150,188 +134,83 @@ func (l *loop) enqueueBatch(r *replicaConn, b *readBatch) {
 		r.out = append(r.out, b.cmds...)
 	}
 	b.replica = r
-	r.push(b)
-	l.unthrottleReplica(r)
+	r.inFlight.push(b)
+	l.unthrottle(r.upstream)
 }
 
-// flushReplicas writes what was queued in this round.
-func (l *loop) flushReplicas() {
-	for _, r := range l.replicaFlushQueue {
-		if r.flushScheduled = false; r.upstream != nil {
-			if !r.allowStale {
-				r.queryOffset()
-			}
-			l.writeReplica(r)
-		}
+// flushReplica writes what was queued in this round.
+func (l *loop) flushReplica(r *replicaConn) {
+	if !r.allowStale && len(r.out) > 0 {
+		r.queryOffset()
 	}
-	l.replicaFlushQueue = l.replicaFlushQueue[:0]
-}
-
-// writeReplica is the replica counterpart of loop.submit. Replicas only get read-only commands, so
-// the View need not be checked.
-func (l *loop) writeReplica(r *replicaConn) {
 	u, at := r.upstream, 0
 	for !u.writeBlocked && (at < len(r.out) || u.tls.HasUnsent()) {
-		n, full, errno := l.writeTo(u, r.out[at:])
-		if errno != 0 && errno != syscall.EAGAIN {
-			l.onReplicaLost(r, errno.Error())
-			return
-		}
+		n, _ := l.submit(u, r.out[at:])
 		at += n
-		u.writeBlocked = full
 	}
 	r.out = r.out[:copy(r.out, r.out[at:])]
 }
 
-// onReplicaEvent handles an event on a replica connection.
-func (l *loop) onReplicaEvent(r *replicaConn, ev uint32) {
-	if ev&sys.EventWrite != 0 && r.upstream.writeBlocked {
-		r.upstream.writeBlocked = false
-		l.writeReplica(r)
-	}
-	if ev&sys.EventRead != 0 && r.upstream != nil {
-		r.upstream.nodeClosed = r.upstream.nodeClosed || ev&sys.EventPeerClosed != 0
-		l.readReplica(r)
-	}
-}
-
-// readReplica reads replies, one buffer per round. It stops while a large reply is being streamed to a
-// slow client and no other client is waiting, so that the replica sees the back pressure.
-func (l *loop) readReplica(r *replicaConn) {
-	u := r.upstream
-	s := r.streamingSession()
-	if r.throttled = s != nil && !r.hasQueuedBatches() && l.isSlowClient(s) && !u.nodeClosed; r.throttled {
-		l.resumeAnswered(r, r.replInfo.PositionAfterRead()) // the offset that they are waiting for is stuck behind this reply
-		return
-	}
-	start := copy(l.buf, u.in)
-	n, full, errno := l.readFrom(u.fd, u.tls, l.buf[start:])
+// handleReplicaReply is handleReply for a connection to a replica.
+func (l *loop) handleReplicaReply(r *replicaConn, in *replyBuffer) bool {
+	u, b := r.upstream, r.current()
 	switch {
-	case errno == syscall.EAGAIN:
-		return
-	case errno != 0:
-		l.onReplicaLost(r, errno.Error())
-		return
-	case n == 0:
-		l.onReplicaLost(r, reasonClosedByNode)
-		return
+	case r.isIdle() || u.scanner.Type() == '>':
+		l.onStrayReply(u, in)
+		return false
+	case b == nil:
+		r.inFlight.pop()
+		return l.onOffsetReply(r, in.take())
+	case u.streamMode == streamNone && !l.acceptReplicaReply(r, b, in.reply()):
+		l.sendEarlier(u, in)
+		l.rejectBatch(b, in.reply())
 	}
-	u.in = l.buffers.put(u.in)
-	r.lastProgressAt = l.now
-	if l.handleReplicaReplies(r, l.buf[:start+n], start); r.upstream == u && (full || u.nodeClosed) {
-		l.replicaReadQueue = append(l.replicaReadQueue, r)
+	large := u.streamMode != streamNone
+	u.streamMode = streamNone
+	b.answered++
+	if b.answered == b.count {
+		l.sendToBatch(b, in.take())
+		l.completeBatch(r, b)
+	} else if large {
+		l.sendToBatch(b, in.take())
+		l.afterReplicaReplies(r)
+	}
+	return true
+}
+
+// streamReplicaReply handles a part of a large reply.
+func (l *loop) streamReplicaReply(r *replicaConn, in *replyBuffer) {
+	u, b := r.upstream, r.current()
+	switch {
+	case b == nil:
+		l.onStrayReply(u, in)
+	case u.streamMode == streamNone && !l.acceptReplicaReply(r, b, in.reply()):
+		u.streamMode = streamDiscard
+		l.rejectBatch(b, in.reply())
+	case u.streamMode != streamDiscard:
+		u.streamMode = streamReply
+		l.sendToBatch(b, in.reply())
 	}
 }
 
-// unthrottleReplica resumes reading a throttled connection.
-func (l *loop) unthrottleReplica(r *replicaConn) {
-	if r.throttled {
-		r.throttled = false
-		l.replicaReadQueue = append(l.replicaReadQueue, r)
+// sendToBatch sends replies to the client of b, which may be nil, if it is still waiting for them.
+func (l *loop) sendToBatch(b *readBatch, replies []byte) {
+	if b != nil && b.session != nil {
+		l.send(b.session, replies)
 	}
 }
 
-// readQueuedReplicas continues the reads left over from the previous round.
-func (l *loop) readQueuedReplicas() {
-	queue := l.replicaReadQueue
-	l.replicaReadQueue = nil
-	for _, r := range queue {
-		if r.upstream != nil {
-			l.readReplica(r)
-			l.enforceMemoryLimits()
-		}
-	}
-}
-
-// handleReplicaReplies delivers replies to their clients. buf[:at] has already been scanned. Consecutive
-// replies for one client are sent together.
-func (l *loop) handleReplicaReplies(r *replicaConn, buf []byte, at int) {
-	u := r.upstream
-	runStart, pos := 0, 0 // buf[runStart:pos] belongs to the first batch and has not been sent yet
-	for at < len(buf) {
-		n, done, err := u.scanner.Scan(buf[at:])
-		at += n
-		switch {
-		case err != nil:
-			l.handleReplicaPartialReply(r, buf[:pos], runStart, pos)
-			l.onReplicaLost(r, "invalid RESP reply: "+err.Error())
-			return
-		case !done:
-			l.handleReplicaPartialReply(r, buf, runStart, pos)
-			return
-		case r.isIdle() || u.scanner.Type() == '>':
-			l.handleReplicaPartialReply(r, buf[:pos], runStart, pos)
-			l.reportUnexpectedReply(u, buf[pos:at], "closing the connection to the replica")
-			l.onReplicaLost(r, "sent a reply that matches no command")
-			return
-		}
-		b, frame := r.inFlight[r.head], buf[pos:at]
-		pos = at
-		if b == nil {
-			if r.head++; !l.onOffsetReply(r, frame) {
-				return
-			}
-			runStart = at
-			continue
-		}
-		if r.streamMode == streamNone && !l.acceptReplicaReply(r, b, frame) {
-			b.deliver(l, buf[runStart:at-len(frame)])
-			l.rejectBatch(b, frame)
-			runStart = at
-		}
-		large := r.streamMode != streamNone
-		if r.streamMode = streamNone; b.session == nil {
-			runStart = at
-		}
-		if b.answered++; b.answered == b.count || large {
-			b.deliver(l, buf[runStart:at])
-			runStart = at
-		}
-		if b.answered == b.count {
-			l.completeBatch(r, b)
-		} else if large {
-			l.requeueIfSlow(b)
-		}
-	}
-	l.handleReplicaPartialReply(r, buf, runStart, pos)
-}
-
-// handleReplicaPartialReply sends buf[runStart:pos] and buffers buf[pos:], the start of an incomplete
-// reply. A large reply is streamed instead.
-func (l *loop) handleReplicaPartialReply(r *replicaConn, buf []byte, runStart, pos int) {
-	rest := buf[pos:]
-	if r.isIdle() || r.inFlight[r.head] == nil {
-		if len(rest) > 0 {
-			r.upstream.in = l.buffers.appendTo(nil, rest)
-		}
-		return
-	}
-	b := r.inFlight[r.head]
-	if r.streamMode == streamNone && len(rest) > maxBufferedReply {
-		if r.streamMode = streamReply; !l.acceptReplicaReply(r, b, rest) {
-			r.streamMode = streamDiscard
-		}
-	}
-	switch r.streamMode {
-	case streamReply:
-		b.deliver(l, buf[runStart:])
-	case streamDiscard:
-		b.deliver(l, buf[runStart:pos])
-		l.rejectBatch(b, rest)
-	default:
-		b.deliver(l, buf[runStart:pos])
-		l.requeueIfSlow(b)
-		if len(rest) > 0 {
-			r.upstream.in = l.buffers.appendTo(nil, rest)
-		}
-	}
-}
-
-// requeueIfSlow requeues the rest of a slow client's batch for an exclusive upstream to the master.
-func (l *loop) requeueIfSlow(b *readBatch) {
-	if b.session != nil && l.isSlowClient(b.session) {
+// afterReplicaReplies keeps a slow client from delaying others. Between two replies, the rest of its
+// batch is requeued for an exclusive upstream to the master.
+func (l *loop) afterReplicaReplies(r *replicaConn) {
+	r.upstream.lastProgressAt = l.now
+	switch b := r.current(); {
+	case b == nil || b.session == nil || !l.isSlowClient(b.session):
+	case r.upstream.streamMode == streamNone:
 		b.session.pin.pinTemporarily(command.PinLarge)
 		l.requeueBatch(b, true)
+	default:
+		l.resumeAnswered(r, r.replInfo.PositionAfterRead()) // the offset that they are waiting for is stuck behind this reply
 	}
 }
 
@@ -378,7 +257,7 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 // completeBatch finishes an answered batch. resumeAnswered updates the client's read position once
 // it is known.
 func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
-	r.head++
+	r.inFlight.pop()
 	if b.session != nil {
 		r.counters.answered.Add(uint64(b.count))
 		b.session.countAccepted(b.count)
@@ -468,7 +347,7 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 func (l *loop) abandonBatch(s *session) {
 	if b := s.readPos.batch; b != nil {
 		b.session, s.readPos.batch = nil, nil
-		l.unthrottleReplica(b.replica) // it may have been throttled for this client
+		l.unthrottle(b.replica.upstream) // it may have been throttled for this client
 	}
 }
 
@@ -479,19 +358,16 @@ func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 	l.log.Debug().Str("master", u.backend.master.name).Str("node", r.addr).Str("reason", reason).Msg("connection to a replica lost")
 	u.backend.counters.add(statUpstreamsLost, 1)
 	l.resumeAnswered(r, r.replInfo.PositionAfterRead())
-	for _, b := range r.inFlight[r.head:] {
-		if b == nil {
-			continue
-		}
-		if r.streamMode == streamReply && b.session != nil {
-			l.closeSession(b.session, closePartialReply)
-		}
-		r.streamMode = streamNone
-		l.requeueBatch(b, false)
-		l.recycleBatch(b)
+	if s := r.streamingSession(); s != nil {
+		l.closeSession(s, closePartialReply)
 	}
-	clear(r.inFlight)
-	r.upstream, r.replInfo, r.out, r.inFlight, r.head = nil, replication.Info{}, r.out[:0], r.inFlight[:0], 0
+	for !r.isIdle() {
+		if b := r.inFlight.pop(); b != nil {
+			l.requeueBatch(b, false)
+			l.recycleBatch(b)
+		}
+	}
+	r.upstream, r.replInfo, r.out = nil, replication.Info{}, r.out[:0]
 	r.replInfoAt, r.backoffUntil, r.lacksMasterData, r.offsetDenied = time.Time{}, time.Time{}, false, false
 	l.closeUpstream(u)
 	if l.now.Sub(r.connectedAt) < maxBackoff {
@@ -509,28 +385,28 @@ func (l *loop) isBatchOverdue(b *readBatch) bool {
 	return b.session != nil && !b.session.backend.view.Serving() && l.now.Sub(b.startedAt) >= max(l.waitTimeout(b.session), l.proxy.nodeTimeout)
 }
 
-// checkStalledReplicas requeues batches that have waited too long behind another client's command, and
-// closes connections to unresponsive replicas.
-func (l *loop) checkStalledReplicas() {
-	l.activeReplicas = slices.DeleteFunc(l.activeReplicas, func(r *replicaConn) bool {
-		elapsed := l.now.Sub(r.lastProgressAt)
-		switch {
-		case r.upstream == nil || r.isIdle():
-			r.active = false
-			return true
-		case elapsed <= stallThreshold || r.throttled:
-		case elapsed > l.proxy.nodeTimeout && sys.UnackedBytes(r.upstream.fd) > 0, elapsed > max(l.proxy.maxWait(r.upstream.backend.master), l.proxy.nodeTimeout):
-			l.onReplicaLost(r, "is not responding")
-		default:
-			l.resumeAnswered(r, r.replInfo.PositionAfterRead())
-			first := true // the first batch may be the cause of the delay
-			for _, b := range r.inFlight[r.head:] {
-				if b != nil && (!first || (b.allFast || l.isBatchOverdue(b)) && r.streamMode == streamNone) {
-					l.requeueBatch(b, false)
-				}
-				first = first && b == nil
+// checkReplicaProgress requeues batches that have waited too long behind another client's command,
+// and closes the connection to an unresponsive replica.
+func (l *loop) checkReplicaProgress(r *replicaConn) {
+	if r.isIdle() {
+		return
+	}
+	u := r.upstream
+	l.watch(u)
+	switch elapsed := l.now.Sub(u.lastProgressAt); {
+	case u.throttled:
+		l.afterReplicaReplies(r)
+	case elapsed <= stallThreshold:
+	case elapsed > l.proxy.nodeTimeout && sys.UnackedBytes(u.fd) > 0, elapsed > max(l.proxy.maxWait(u.backend.master), l.proxy.nodeTimeout):
+		l.onReplicaLost(r, "is not responding")
+	default:
+		l.resumeAnswered(r, r.replInfo.PositionAfterRead())
+		first := true // the first batch may be the cause of the delay
+		for _, b := range r.inFlight.items() {
+			if b != nil && (!first || (b.allFast || l.isBatchOverdue(b)) && u.streamMode == streamNone) {
+				l.requeueBatch(b, false)
 			}
+			first = first && b == nil
 		}
-		return false
-	})
+	}
 }

@@ -9,9 +9,9 @@ import (
 	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/replication"
-	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -52,13 +52,6 @@ func (b *readBatch) unanswered() []byte {
 		at += n
 	}
 	return b.cmds[at:]
-}
-
-// deliver sends replies to the client if it is still waiting for them.
-func (b *readBatch) deliver(l *loop, replies []byte) {
-	if b.session != nil {
-		l.send(b.session, replies)
-	}
 }
 
 // replicaPool contains the replica connections shared by the clients with one key.
@@ -294,7 +287,7 @@ func (l *loop) queryMasterOffset(s *session) {
 			s.readPos.Position = replication.Unknown
 		}
 	}
-	if s.readPos.wantsOffset && s.sharedState() != nil && s.in.partial == partialBuffered && !p.BlocksPipeline() && !p.HasRetries() {
+	if s.readPos.wantsOffset && s.upstream.isShared() && s.in.partial == partialBuffered && !p.BlocksPipeline() && !p.HasRetries() {
 		l.enqueueInternal(s, cmdOffsetQuery)
 		p.Last().Flags |= inflight.OffsetQuery
 		s.readPos.wantsOffset = false
@@ -338,7 +331,7 @@ func (backend *backend) applyViewToReplicas() {
 
 // dialReplica requests a connection to a replica, with the state common to the sessions with key k.
 func (l *loop) dialReplica(s *session, r *replicaConn, k poolKey) {
-	req := dialRequest{replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
+	req := dialRequest{role: roleReplica, replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
 	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, true))
 	r.dialing, r.masterVersion = true, s.backend.master.tracker.MasterVersion()
@@ -346,26 +339,21 @@ func (l *loop) dialReplica(s *session, r *replicaConn, k poolKey) {
 }
 
 // onReplicaDialed handles the result of dialing a replica.
-func (l *loop) onReplicaDialed(req dialRequest, res dialResult) {
+func (l *loop) onReplicaDialed(req dialRequest, c *connect.Conn, err error) {
 	r := req.replica
 	r.dialing = false
-	if res.err == nil && res.LoginRequired {
-		sys.Close(res.FD)
-		res.err = errors.New("requires a login")
+	if err == nil && c.LoginRequired {
+		err = errors.New("requires a login")
 	}
-	u := &upstream{replica: r, backend: req.backend, fd: res.FD, id: res.ID, tls: res.TLS, view: req.view, roleVerified: res.RoleVerified}
-	if res.err == nil {
-		if _, res.err = l.registerFD(u.fd, nil, u); res.err != nil {
-			l.closeAndUnregisterFD(u.fd)
-		}
+	if err == nil {
+		r.upstream, err = l.addUpstream(roleReplica, req.backend, req.view, c)
 	}
-	if res.err != nil {
+	if err != nil {
 		r.nextDialAt = l.now.Add(maxBackoff)
-		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(res.err).Error()).
+		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(err).Error()).
 			Msg("cannot read from a replica")
 		return
 	}
-	l.initUpstream(u)
-	r.upstream, r.lag, r.streamMode, r.connectedAt = u, 0, streamNone, l.now
+	r.upstream.replica, r.lag, r.connectedAt = r, 0, l.now
 	l.wakeAll(waitMaster)
 }

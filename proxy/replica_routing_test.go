@@ -363,10 +363,10 @@ func TestClosingSlowClientUnthrottlesReplica(t *testing.T) {
 	env.writeAndAwaitReplicaRead("k", "v").sendCommand("GETRANGE", "large", "0", "-1")
 	eventually(t, "the replica connection to be throttled", func() (throttled bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-			for _, r := range l.activeReplicas {
-				if r.throttled {
+			for _, u := range l.watched {
+				if u.role == roleReplica && u.throttled && !slices.Contains(l.readQueue, u) {
 					throttled = true
-					if l.closeSession(r.inFlight[r.head].session, closeKilled); r.throttled {
+					if l.closeSession(u.replica.current().session, closeKilled); !slices.Contains(l.readQueue, u) {
 						t.Error("the replica connection is still throttled after its client was closed")
 					}
 				}

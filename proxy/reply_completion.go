@@ -105,7 +105,7 @@ func (l *loop) leaveIfDrained(s *session) {
 func (u *upstream) isDrainedFor(s *session) bool {
 	p := s.pending
 	replyDue := p != nil && p.CurrentFullySent()
-	if u.shared != nil {
+	if u.isShared() {
 		// The rest of a partially written command can still be written if the same server process
 		// serves again.
 		return !replyDue && (p == nil || len(p.PartialRemainder()) == 0)

@@ -348,7 +348,7 @@ func (l *loop) enqueueSpecial(s *session, k command.Kind, frame []byte, blocksPi
 	if s.state.ReceivesPushes() && !s.state.InMulti() && (k == command.Auth || k == command.Hello || k == command.Monitor) {
 		l.enqueueInternal(s, cmdPing) // see handleMissingReply
 	}
-	if k == command.Client && s.sharedState() != nil {
+	if k == command.Client && s.upstream.isShared() {
 		l.restoreLabel(s, frame)
 	}
 }

@@ -63,7 +63,7 @@ func (l *loop) advance(s *session) {
 // unblock requests what a blocked session needs, and reads enough to notice if its client leaves.
 func (l *loop) unblock(s *session, reason waitReason) {
 	switch u := s.upstream; {
-	case u != nil && u.throttled && u.shared != nil && s.in.hasMore():
+	case u != nil && u.throttled && u.isShared() && s.in.hasMore():
 		l.scheduleUpstreamRead(u) // see shouldThrottle
 	case u != nil || !reason.holdsCommands():
 	case s.needsAuthProbe() && s.backend.view.Serving() && l.ensureAuthProbed(s):
@@ -79,7 +79,7 @@ func (l *loop) unblock(s *session, reason waitReason) {
 // they wait for a master that accepts them, and not merely for a connection to it.
 func (l *loop) onPeerClosed(s *session, reason waitReason) {
 	u := s.upstream
-	noReplyDue := u == nil || u.shared == nil && !s.listener.tunnel && !s.pending.CurrentFullySent()
+	noReplyDue := u == nil || u.isExclusive() && !s.listener.tunnel && !s.pending.CurrentFullySent()
 	if reason == waitRetry || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
 		l.closeAfterFlush(s, closeClientGone)
 	} else {

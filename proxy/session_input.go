@@ -221,7 +221,7 @@ func (s *session) halfClosed() bool { return s.in.eof && s.closure.protocolErr =
 func (s *session) propagateEOF() {
 	u, p := s.upstream, s.pending
 	switch {
-	case !s.in.peerClosed && !s.in.eof || u == nil || u.shared != nil || u.writeBlocked || u.writeShutdown || p != nil && len(p.Unsent()) > 0:
+	case !s.in.peerClosed && !s.in.eof || !u.isExclusive() || u.writeBlocked || u.writeShutdown || p != nil && len(p.Unsent()) > 0:
 	case s.halfClosed():
 		u.closeWrite()
 	case (s.in.stalled || s.closure.protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():

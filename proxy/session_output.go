@@ -55,7 +55,7 @@ func (l *loop) writeOrBuffer(s *session, p []byte) {
 		l.stopStopwatch(s)
 	}
 	if s.tls != nil {
-		p = l.encrypt(s.tls, p)
+		p = s.tls.Encrypt(p, &l.tlsBuf)
 	}
 	if len(s.out.buf) == 0 {
 		p = p[l.writeClient(s, p):]
@@ -98,7 +98,7 @@ func (l *loop) flushClient(s *session) {
 	}
 	s.out.buf = l.buffers.put(s.out.buf)
 	if b := s.readPos.batch; b != nil {
-		l.unthrottleReplica(b.replica)
+		l.unthrottle(b.replica.upstream)
 	}
 	l.wake(s)
 	l.closeIfFlushed(s)

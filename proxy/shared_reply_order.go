@@ -9,33 +9,22 @@ import (
 // replyOrder records which sessions the next replies on a shared upstream belong to, in the order
 // in which the commands were written. Consecutive commands of one session form a run. A session
 // that has left is only noticed when its reply arrives.
-type replyOrder struct {
-	runs []replyRun
-	head int
-}
+type replyOrder struct{ runs fifo[replyRun] }
 
 type replyRun struct {
 	session *session
 	count   int
 }
 
-func (o *replyOrder) empty() bool { return o.head == len(o.runs) }
+func (o *replyOrder) empty() bool { return o.runs.len() == 0 }
 
 // add records that count commands of s have been written, at least partially.
 func (o *replyOrder) add(s *session, count int) {
-	if count == 0 {
-		return
+	if runs := o.runs.items(); len(runs) > 0 && runs[len(runs)-1].session == s {
+		runs[len(runs)-1].count += count
+	} else if count > 0 {
+		o.runs.push(replyRun{s, count})
 	}
-	if last := len(o.runs) - 1; last >= o.head && o.runs[last].session == s {
-		o.runs[last].count += count
-		return
-	}
-	if len(o.runs) == cap(o.runs) && o.head > len(o.runs)/2 {
-		n := copy(o.runs, o.runs[o.head:])
-		clear(o.runs[n:])
-		o.runs, o.head = o.runs[:n], 0
-	}
-	o.runs = append(o.runs, replyRun{s, count})
 }
 
 // next returns the session that the next reply belongs to, or nil if no reply is expected.
@@ -43,18 +32,15 @@ func (o *replyOrder) next() *session {
 	if o.empty() {
 		return nil
 	}
-	return o.runs[o.head].session
+	return o.runs.items()[0].session
 }
 
 // pop records that the next reply has arrived.
 func (o *replyOrder) pop() {
-	r := &o.runs[o.head]
-	if r.count--; r.count > 0 {
-		return
-	}
-	r.session = nil
-	if o.head++; o.head == len(o.runs) {
-		o.runs, o.head = o.runs[:0], 0
+	r := &o.runs.items()[0]
+	r.count--
+	if r.count == 0 {
+		o.runs.pop()
 	}
 }
 
@@ -64,16 +50,16 @@ var discardSession = &session{phase: phaseClosed}
 // discardDetached reassigns the replies of sessions that have left u to discardSession, so that
 // those sessions can safely attach to u again.
 func (o *replyOrder) discardDetached(u *upstream) {
-	for i := o.head; i < len(o.runs); i++ {
-		if o.runs[i].session.upstream != u {
-			o.runs[i].session = discardSession
+	for i, run := range o.runs.items() {
+		if run.session.upstream != u {
+			o.runs.items()[i].session = discardSession
 		}
 	}
 }
 
 // hasOtherThan reports whether a session other than s waits for a reply.
 func (o *replyOrder) hasOtherThan(s *session) bool {
-	for _, r := range o.runs[o.head:] {
+	for _, r := range o.runs.items() {
 		if r.session != s && r.session.phase != phaseClosed {
 			return true
 		}

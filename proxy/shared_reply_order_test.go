@@ -45,10 +45,10 @@ func TestReplyOrderMemoryIsBounded(t *testing.T) {
 		o.pop()
 		o.pop()
 	}
-	if cap(o.runs) > 64 {
-		t.Errorf("capacity = %d with 1 reply outstanding, want at most 64", cap(o.runs))
+	if cap(o.runs.buf) > 64 {
+		t.Errorf("capacity = %d with 1 reply outstanding, want at most 64", cap(o.runs.buf))
 	}
-	for i, r := range o.runs[:cap(o.runs)][:o.head] {
+	for i, r := range o.runs.buf[:o.runs.head] {
 		if r.session != nil {
 			t.Errorf("finished run %d still references its session", i)
 		}
@@ -82,7 +82,7 @@ func TestReplyOrderHasOtherThan(t *testing.T) {
 // TestDetachSharedClearsQueuedFlag checks that leaving an upstream clears the session's flag.
 // Otherwise its commands would never be written to the next one.
 func TestDetachSharedClearsQueuedFlag(t *testing.T) {
-	u := &upstream{shared: &sharedState{}}
+	u := &upstream{role: roleShared, shared: &sharedState{}}
 	s := &session{upstream: u, membership: membership{queued: true}}
 	u.shared.addMember(s)
 	new(loop).detachShared(s, u)

@@ -25,18 +25,18 @@ const (
 	maxPausedUpstreams = 4
 )
 
-// isStalled reports whether the next reply has taken longer than stallThreshold.
-func (sh *sharedState) isStalled(now time.Time) bool { return sh.isOverdue(now, stallThreshold) }
+// isStalled reports whether the next reply on a shared upstream has taken longer than stallThreshold.
+func (u *upstream) isStalled(now time.Time) bool { return u.isOverdue(now, stallThreshold) }
 
-func (sh *sharedState) isOverdue(now time.Time, threshold time.Duration) bool {
-	return !sh.replyOrder.empty() && now.Sub(sh.lastProgressAt) > threshold
+func (u *upstream) isOverdue(now time.Time, threshold time.Duration) bool {
+	return !u.shared.replyOrder.empty() && now.Sub(u.lastProgressAt) > threshold
 }
 
 // isStuck reports whether data written to a shared upstream is not reaching the node. A client that
 // reconnects through another holdfast may retry its write there and continue. The original write
 // must not arrive after that, when the network recovers.
 func (u *upstream) isStuck(now time.Time) bool {
-	return u.shared != nil && u.shared.isStalled(now) && sys.UnackedBytes(u.fd) > 0
+	return u.isShared() && u.isStalled(now) && sys.UnackedBytes(u.fd) > 0
 }
 
 // maxTCPRetransmits is the number of TCP retransmissions, which take up to three seconds, after
@@ -63,16 +63,16 @@ func (u *upstream) shouldAvoid(now time.Time) bool {
 	sh := u.shared
 	switch first := sh.pool.upstreams[0]; sh.pool.key.lane {
 	case laneDefault:
-		return sh.isStalled(now) || u != first && !first.shared.isStalled(now)
+		return u.isStalled(now) || u != first && !first.isStalled(now)
 	case laneWrites:
-		return sh.isStalled(now)
+		return u.isStalled(now)
 	}
 	return false // in laneScripts, each session has an upstream to itself
 }
 
 // recordProgress records that a reply has arrived on a shared upstream.
 func (l *loop) recordProgress(u *upstream) {
-	u.shared.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
+	u.lastProgressAt, u.shared.repliedSinceCheck, u.backend.lastReplyAt = l.now, true, l.now
 }
 
 // deliveryTimeout is how long written data may take to reach a node.
@@ -89,7 +89,7 @@ func (l *loop) watch(u *upstream) {
 // checkExclusive closes an exclusive upstream if it is blackholed. A node may take arbitrarily long
 // to reply to a command, but not to receive it.
 func (l *loop) checkExclusive(u *upstream) {
-	if l.slots[u.fd].upstream != u || u.session == nil || u.session.pending == nil {
+	if u.session.pending == nil {
 		return
 	}
 	since := u.session.lastSend.at
@@ -118,37 +118,38 @@ func (l *loop) checkWatched() {
 	l.watched, l.stalled = nil, false
 	for _, u := range watched {
 		u.watched = false
-		if u.shared == nil {
-			l.checkExclusive(u)
-			continue
-		}
-		if !u.shared.replyOrder.empty() {
-			l.watch(u)
-		}
 		switch {
-		case !u.shared.isStalled(l.now):
-			l.sendOrderCheck(u)
-		case u.isBlackholed(u.shared.lastProgressAt):
-			l.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
-			l.onUpstreamLost(u, reasonBlackholed)
-		default:
-			l.stalled = true
-			l.rerouteStalled(u)
-			l.probeIfOverdue(u)
+		case !l.ownsUpstream(u):
+		case u.isExclusive():
+			l.checkExclusive(u)
+		case u.role == roleReplica:
+			l.checkReplicaProgress(u.replica)
+		case u.isShared() && !u.shared.replyOrder.empty():
+			l.checkSharedProgress(u)
+		}
+	}
+}
+
+// checkSharedProgress checks a shared upstream that expects replies.
+func (l *loop) checkSharedProgress(u *upstream) {
+	l.watch(u)
+	switch {
+	case !u.isStalled(l.now):
+		l.sendOrderCheck(u)
+	case u.isBlackholed(u.lastProgressAt):
+		l.pruneSpares(u.backend, true) // the spares are just as old, so probably affected too
+		l.onUpstreamLost(u, reasonBlackholed)
+	default:
+		l.stalled = true
+		l.rerouteStalled(u)
+		if u.isOverdue(l.now, silenceThreshold) {
+			l.probeIfSilent(u)
 		}
 	}
 }
 
 // silenceThreshold is how long a node may be silent on all connections before it is probed.
 const silenceThreshold = 100 * time.Millisecond
-
-// probeIfOverdue requests an immediate probe if a reply is overdue and the node is silent on all
-// connections.
-func (l *loop) probeIfOverdue(u *upstream) {
-	if u.shared.isOverdue(l.now, silenceThreshold) {
-		l.probeIfSilent(u)
-	}
-}
 
 // probeIfSilent asks the tracker to probe a node that has not replied on any connection recently.
 // It asks once per period of silence.
@@ -167,15 +168,15 @@ func (l *loop) probeIfSilent(u *upstream) {
 func (l *loop) rerouteStalled(u *upstream) {
 	sh := u.shared
 	first := sh.replyOrder.next()
-	onlyThisConn := u.backend.lastReplyAt.Sub(sh.lastProgressAt) > stallThreshold
+	onlyThisConn := u.backend.lastReplyAt.Sub(u.lastProgressAt) > stallThreshold
 	if onlyThisConn && first.upstream == u && sh.pool.key.lane != laneScripts && u.backend.master.route(first.pending.CurrentCommand()).Pauses {
 		u.backend.writesPaused = true
 	}
-	if sh.reroutedAllAt.Equal(sh.lastProgressAt) || !onlyThisConn && sh.reroutedOneAt.Equal(sh.lastProgressAt) {
+	if sh.reroutedAllAt.Equal(u.lastProgressAt) || !onlyThisConn && sh.reroutedOneAt.Equal(u.lastProgressAt) {
 		return
 	}
 	if onlyThisConn {
-		sh.reroutedAllAt = sh.lastProgressAt // no session joins a stalled upstream
+		sh.reroutedAllAt = u.lastProgressAt // no session joins a stalled upstream
 	}
 	for _, s := range sh.activeSessions(u) {
 		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.server.Table()) {
@@ -184,7 +185,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 		l.recoverAndDetach(s)
 		// Internal commands are not resent. A session that had no others tells nothing about the node.
 		if !onlyThisConn && s.pending != nil {
-			sh.reroutedOneAt = sh.lastProgressAt
+			sh.reroutedOneAt = u.lastProgressAt
 			break
 		}
 	}
@@ -193,7 +194,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 
 // activeSessions returns the sessions with commands in flight or waiting to be written.
 func (sh *sharedState) activeSessions(u *upstream) (sessions []*session) {
-	for _, run := range sh.replyOrder.runs[sh.replyOrder.head:] {
+	for _, run := range sh.replyOrder.runs.items() {
 		sessions = append(sessions, run.session)
 	}
 	for _, w := range sh.writers {

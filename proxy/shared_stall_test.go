@@ -14,7 +14,7 @@ func (env *testEnv) awaitStalledUpstreams(n int) {
 	eventually(env.t, fmt.Sprint(n, " shared upstreams to be stalled"), func() bool {
 		stalled := 0
 		env.forEachSharedUpstream(func(u *upstream) {
-			if u.shared.isStalled(time.Now()) {
+			if u.isStalled(time.Now()) {
 				stalled++
 			}
 		})
@@ -123,7 +123,7 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 				eventually(t, "every upstream with outstanding replies to be stalled", func() bool {
 					stalled := true
 					env.forEachSharedUpstream(func(u *upstream) {
-						stalled = stalled && (u.shared.replyOrder.empty() || u.shared.isStalled(time.Now()))
+						stalled = stalled && (u.shared.replyOrder.empty() || u.isStalled(time.Now()))
 					})
 					return stalled
 				})
@@ -178,7 +178,7 @@ func TestReadBehindAnInternalCommandIsRerouted(t *testing.T) {
 	awaitWaiting(3)
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		longAgo := l.now.Add(-2 * stallThreshold)
-		u.shared.lastProgressAt, u.backend.lastReplyAt = longAgo, longAgo
+		u.lastProgressAt, u.backend.lastReplyAt = longAgo, longAgo
 		l.nextTickAt = l.now
 	})
 	reader.expect(bulk("v"))

@@ -6,7 +6,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/proxy/command"
-	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/tlsio"
 )
 
@@ -15,17 +14,15 @@ import (
 // writes and replies. While a reply is being handled, upstream.session is the session that it
 // belongs to.
 type sharedState struct {
-	pool           *sharedPool
-	members        []*session    // the attached sessions, indexed by membership.index
-	leaseFor       *revokedLogin // if not nil, the upstream is to be leased to this login's waiter
-	replyOrder     replyOrder    // the sessions that expect replies
-	writers        []writerEntry // sessions with unsent commands, in order
-	orphanedBytes  []byte        // the unwritten rest of a command whose session has left
-	lastProgressAt time.Time     // when the last reply arrived, or the first command was written after an idle period
-	slowClient     *session      // a session that is not reading its replies
-	flushScheduled bool          // in loop.flushQueue
-	reroutedOneAt  time.Time     // lastProgressAt when a single session was last rerouted; see rerouteStalled
-	reroutedAllAt  time.Time     // lastProgressAt when all eligible sessions were last rerouted
+	pool          *sharedPool
+	members       []*session    // the attached sessions, indexed by membership.index
+	leaseFor      *revokedLogin // if not nil, the upstream is to be leased to this login's waiter
+	replyOrder    replyOrder    // the sessions that expect replies
+	writers       []writerEntry // sessions with unsent commands, in order
+	orphanedBytes []byte        // the unwritten rest of a command whose session has left
+	slowClient    *session      // a session that is not reading its replies
+	reroutedOneAt time.Time     // lastProgressAt when a single session was last rerouted; see rerouteStalled
+	reroutedAllAt time.Time     // lastProgressAt when all eligible sessions were last rerouted
 
 	repliedSinceCheck bool     // a reply has arrived since the last order check was sent
 	orderCheckOwner   *session // the session that carries the order check in flight, or nil
@@ -53,15 +50,6 @@ const (
 	sharedReadSize = 68 << 10
 )
 
-// scheduleFlush schedules an upstream to be flushed at the end of the round. Everything queued by
-// then is written together, so that the node receives batches.
-func (l *loop) scheduleFlush(u *upstream) {
-	if !u.shared.flushScheduled {
-		u.shared.flushScheduled = true
-		l.flushQueue = append(l.flushQueue, u)
-	}
-}
-
 // enqueueWriter records that a session has unsent commands.
 func (l *loop) enqueueWriter(s *session, u *upstream) {
 	if s.membership.queued || s.pending == nil || len(s.pending.Unsent()) == 0 {
@@ -73,23 +61,13 @@ func (l *loop) enqueueWriter(s *session, u *upstream) {
 	l.scheduleFlush(u)
 }
 
-// flushQueued calls flushOrRetire for the upstreams scheduled in this round.
-func (l *loop) flushQueued() {
-	for len(l.flushQueue) > 0 {
-		u := l.flushQueue[len(l.flushQueue)-1]
-		l.flushQueue = l.flushQueue[:len(l.flushQueue)-1]
-		l.flushOrRetire(u)
-	}
-}
-
 // flushOrRetire writes the queued commands, and retires the upstream if no session needs it any
 // more.
 func (l *loop) flushOrRetire(u *upstream) {
-	sh := u.shared
-	if sh == nil {
+	if !u.isShared() {
 		return
 	}
-	sh.flushScheduled = false
+	sh := u.shared
 	l.flushShared(u)
 	if !sh.replyOrder.empty() {
 		l.watch(u)
@@ -169,7 +147,7 @@ func (l *loop) buildWriteBatch(u *upstream) []byte {
 func (l *loop) accountWritten(u *upstream, n int) {
 	sh := u.shared
 	if sh.replyOrder.empty() {
-		sh.lastProgressAt = l.now
+		u.lastProgressAt = l.now
 	}
 	written := min(n, len(sh.orphanedBytes))
 	if sh.orphanedBytes, n = sh.orphanedBytes[written:], n-written; len(sh.orphanedBytes) == 0 {
@@ -190,9 +168,7 @@ func (l *loop) accountWritten(u *upstream, n int) {
 		}
 		numDone++
 	}
-	if u.throttled {
-		l.scheduleUpstreamRead(u) // other clients may now be queued behind the slow one
-	}
+	l.unthrottle(u) // other clients may now be queued behind the slow one
 	remaining := copy(sh.writers, sh.writers[numDone:])
 	clear(sh.writers[remaining:])
 	sh.writers = sh.writers[:remaining]
@@ -209,69 +185,83 @@ func (l *loop) detachShared(s *session, u *upstream) {
 			u.setState(upstreamDraining)
 		}
 	}
-	if u.throttled {
-		l.scheduleUpstreamRead(u) // it may have been throttled for this client
-	}
+	l.unthrottle(u) // it may have been throttled for this client
 	u.shared.removeMember(s)
 	l.scheduleFlush(u)
 }
 
-// handleSharedReplies is handleReplies for a shared upstream. Each reply goes to the next session
-// in replyOrder. Consecutive replies for one session are sent together.
-func (l *loop) handleSharedReplies(u *upstream, buf []byte, at int) {
-	sh := u.shared
-	runStart, pos := 0, 0
-	var recipient *session
-	fastPath := false // the result of canUseFastPath for recipient
-	for at < len(buf) {
-		n, done, err := u.scanner.Scan(buf[at:])
-		at += n
-		if err != nil {
-			l.deliver(u, recipient, buf[runStart:pos])
-			l.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
-			return
-		}
-		if !done {
-			break
-		}
-		if u.scanner.Type() == '>' && string(buf[pos:at]) == pushInvalidateAll {
-			l.deliver(u, recipient, buf[runStart:pos])
-			runStart, pos = at, at
-			continue
-		}
-		s := sh.replyOrder.next()
-		if s == nil || u.scanner.Type() == '>' {
-			l.deliver(u, recipient, buf[runStart:pos])
-			l.onStrayReply(u, buf[pos:at])
-			return
-		}
-		if s != recipient {
-			l.deliver(u, recipient, buf[runStart:pos])
-			recipient, runStart, fastPath = s, pos, u.canUseFastPath(s)
-		}
-		sh.replyOrder.pop()
-		if fastPath && l.completeFastPath(u, s.pending) {
-			pos = at
-			continue
-		}
-		if s.upstream != u { // the session has left
-			u.streamMode, runStart, pos = streamNone, at, at
-			continue
-		}
-		if !u.isExpectedReply(s, buf[pos:at]) {
-			l.deliver(u, recipient, buf[runStart:pos])
-			l.onStrayReply(u, buf[pos:at])
-			return
-		}
-		u.session = s
-		l.countFastPath(u, s)
-		l.recordProgress(u)
-		runStart, _ = l.handleReply(u, s, buf, runStart, pos, at)
-		pos = at
-		fastPath = u.canUseFastPath(s)
+// handleSharedReply is handleReply for a shared upstream. The reply belongs to the next session in
+// replyOrder.
+func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
+	sh, typ := u.shared, u.scanner.Type()
+	s := sh.replyOrder.next()
+	switch {
+	case typ == '>' && string(in.reply()) == pushInvalidateAll:
+		l.deliver(u, in)
+		in.take()
+		return true
+	case s == nil || typ == '>':
+		l.onStrayReply(u, in)
+		return false
+	case s != in.to:
+		l.deliver(u, in)
+		in.to, in.fastPath = s, u.canUseFastPath(s)
 	}
-	l.deliver(u, recipient, buf[runStart:pos])
-	l.handleSharedPartialReply(u, buf[pos:])
+	sh.replyOrder.pop()
+	mayBeOrderCheck := sh.orderCheckOwner != nil && typ != '$' && typ != '+' && typ != ':'
+	switch {
+	case in.fastPath && typ != '-' && !mayBeOrderCheck && s.pending.PopPlain():
+		in.numFast++
+	case s.upstream != u: // the session has left
+		u.streamMode = streamNone
+		in.take()
+	case !u.isExpectedReply(s, in.reply()):
+		l.onStrayReply(u, in)
+		return false
+	default:
+		u.session = s
+		l.countFastPath(u, in)
+		l.recordProgress(u)
+		l.handleSessionReply(u, in)
+		in.fastPath = u.canUseFastPath(s)
+	}
+	return true
+}
+
+// countFastPath counts the commands whose replies took the fast path.
+func (l *loop) countFastPath(u *upstream, in *replyBuffer) {
+	if in.numFast > 0 {
+		in.to.wait.attempts = 0
+		l.recordProgress(u)
+		u.backend.countAnswered(in.to, in.numFast)
+		in.numFast = 0
+	}
+}
+
+// deliver is sendEarlier for a shared upstream. It also resumes whatever was waiting for the replies.
+func (l *loop) deliver(u *upstream, in *replyBuffer) {
+	l.countFastPath(u, in)
+	s, replies := in.to, in.takeEarlier()
+	if s != nil && s.upstream == u && l.send(s, replies) && l.sendSyntheticReplies(s) && s.upstream == u {
+		l.pinIfSlow(u, s)
+		l.leaveIfDrained(s)
+	}
+}
+
+// streamSharedReply handles a part of a large reply. Its client's next commands use an exclusive
+// upstream.
+func (l *loop) streamSharedReply(u *upstream, in *replyBuffer) {
+	s := u.shared.replyOrder.next()
+	switch {
+	case u.streamMode == streamNone && (s == nil || u.scanner.Type() == '>' || s.upstream == u && !u.isExpectedReply(s, in.reply())):
+		l.onStrayReply(u, in)
+	case s == nil || s.upstream != u: // the session has left
+		u.streamMode = streamDiscard
+	default:
+		u.session = s
+		l.streamSessionReply(u, in.reply())
+		l.pinIfSlow(u, s)
+	}
 }
 
 // canUseFastPath reports whether replies to plain commands can be passed straight to s. Only a
@@ -279,82 +269,6 @@ func (l *loop) handleSharedReplies(u *upstream, buf []byte, at int) {
 func (u *upstream) canUseFastPath(s *session) bool {
 	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
 		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.HasRetries()
-}
-
-// completeFastPath completes a plain command that is not followed by a synthetic reply. It returns
-// false if the reply needs the slow path.
-func (l *loop) completeFastPath(u *upstream, p *inflight.Queue) bool {
-	switch u.scanner.Type() {
-	case '$', '+', ':':
-	case '-':
-		return false
-	default:
-		if u.shared.orderCheckOwner != nil { // this may be the reply to the order check
-			return false
-		}
-	}
-	if !p.PopPlain() {
-		return false
-	}
-	l.fastAnswered++
-	return true
-}
-
-// countFastPath counts the commands of s that completeFastPath has completed.
-func (l *loop) countFastPath(u *upstream, s *session) {
-	if l.fastAnswered > 0 {
-		s.wait.attempts = 0
-		l.recordProgress(u)
-		s.backend.countAnswered(s, l.fastAnswered)
-		l.fastAnswered = 0
-	}
-}
-
-// deliver sends replies to a session and resumes whatever was waiting for them.
-func (l *loop) deliver(u *upstream, s *session, p []byte) {
-	l.countFastPath(u, s)
-	if s == nil || s.upstream != u || !l.send(s, p) || !l.sendSyntheticReplies(s) || s.upstream != u {
-		return
-	}
-	l.pinIfSlow(u, s)
-	l.leaveIfDrained(s)
-}
-
-// handleSharedPartialReply buffers the start of an incomplete reply. A large reply is streamed
-// instead, and its client's next commands use an exclusive upstream.
-func (l *loop) handleSharedPartialReply(u *upstream, partial []byte) {
-	if !u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil {
-		l.scheduleFlush(u)
-	}
-	if len(partial) == 0 {
-		return
-	}
-	s := u.shared.replyOrder.next()
-	if u.streamMode == streamNone {
-		switch {
-		case len(partial) <= maxBufferedReply:
-			u.in = append(u.in, partial...)
-			return
-		case s == nil || u.scanner.Type() == '>' || s.upstream == u && !u.isExpectedReply(s, partial):
-			l.onStrayReply(u, partial[:60])
-			return
-		}
-		if u.session = s; s.upstream != u {
-			u.streamMode = streamDiscard
-		} else if u.streamMode = l.chooseStreamMode(u, partial); u.streamMode == streamReply {
-			partial = l.startStreamedReply(u, partial)
-		}
-	}
-	if u.streamMode == streamReply && s.upstream == u && l.send(s, partial) {
-		l.pinIfSlow(u, s)
-	}
-}
-
-// onStrayReply closes an upstream that has sent an unexpected reply, because later replies can no
-// longer be matched to sessions.
-func (l *loop) onStrayReply(u *upstream, frame []byte) {
-	l.reportUnexpectedReply(u, frame, "closing the shared connection")
-	l.onUpstreamLost(u, "sent a reply that matches no command")
 }
 
 // onSharedLost recovers the pending commands of all members. expected is set if the upstream was

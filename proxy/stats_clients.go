@@ -120,10 +120,21 @@ func clientStats(s *session, now time.Time) ClientStats {
 		c.Waits = now.Sub(s.wait.since).Seconds()
 	}
 	c.Idle = max(c.Idle, 0)
-	if s.pending != nil {
-		c.Command = commandDisplayName(s.backend.master.server.Table(), s.pending.FirstClientCommand())
-	}
+	c.Command = commandDisplayName(s.backend.master.server.Table(), s.oldestCommand())
 	return c
+}
+
+// oldestCommand returns the client's oldest command in flight, or nil.
+func (s *session) oldestCommand() []byte {
+	if b := s.readPos.batch; b != nil {
+		cmds := b.unanswered()
+		n, _, _ := new(resp.Request).Scan(cmds)
+		return cmds[:n]
+	}
+	if s.pending != nil {
+		return s.pending.FirstClientCommand()
+	}
+	return nil
 }
 
 // clientStateName returns the state of a client as one word.

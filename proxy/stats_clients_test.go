@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/redistest"
 )
 
 // clientStats returns the entry of Proxy.Clients for c.
@@ -113,4 +114,37 @@ func TestSlowLogIsBounded(t *testing.T) {
 	if all := p.SlowCommands(); len(all) != maxSlowLogEntries || all[0].Client != 3*maxSlowLogEntries-1 || all[maxSlowLogEntries-1].Client != 2*maxSlowLogEntries {
 		t.Errorf("%d entries, starting with client %d; want the newest maxSlowLogEntries", len(all), all[0].Client)
 	}
+}
+
+func TestClientAwaitingAcknowledgementIsActive(t *testing.T) {
+	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, time.Hour))
+	a.Handle("WAIT", redistest.Hang)
+	c := env.dial()
+	c.sendCommand("INCR", "k")
+	env.awaitCommand(a, "WAIT")
+	if got := env.clientStats(c); got.State != "active" {
+		t.Errorf("the client is listed as %q, want active", got.State)
+	}
+	env.proxy.Kill(env.clientStats(c).ID)
+}
+
+// TestSlowReplicaReadIsListed checks the list of clients while a replica delays a read, and the slow
+// log afterwards.
+func TestSlowReplicaReadIsListed(t *testing.T) {
+	cluster := redistest.New(t, redistest.Options{Replicas: 1})
+	replica := cluster.Nodes[1]
+	env := newReplicaReadsEnv(t, cluster)
+	c := env.writeAndAwaitReplicaRead("k", "v")
+	env.runOnLoop(env.proxy.loops[0], func(*loop) { env.proxy.slowLog.threshold = time.Nanosecond })
+	eventually(t, "a read that the frozen replica delays", func() (delayed bool) {
+		replica.Freeze()
+		c.sendCommand("KEYS", "k")
+		for range 100 {
+			got := env.clientStats(c)
+			delayed = delayed || got.State == "active" && got.Command == "KEYS"
+		}
+		replica.Thaw()
+		c.expect(array(bulk("k")))
+		return delayed && slices.ContainsFunc(env.proxy.SlowCommands(), func(s SlowCommand) bool { return s.Command == "KEYS" && s.Node == replica.Addr })
+	})
 }

@@ -16,7 +16,7 @@ type SlowCommand struct {
 	Took     float64   `json:"took"`    // seconds since the command was forwarded, or since the previous reply
 	Command  string    `json:"command"` // the command name, without arguments
 	Bytes    int       `json:"bytes"`   // size of the command; 0 if it was too large to be retained
-	Node     string    `json:"node"`    // the master that replied
+	Node     string    `json:"node"`    // the node that replied
 	Client   uint64    `json:"client"`  // the client's id
 	Address  string    `json:"address"` // the client's remote address
 	Name     string    `json:"name,omitempty"`
@@ -54,25 +54,24 @@ func (p *Proxy) SlowCommands() []SlowCommand {
 }
 
 // checkSlowReply records a slow command if the reply that is starting to arrive took too long.
+// Blocking commands are not recorded.
 func (l *loop) checkSlowReply(u *upstream) {
-	s, since := u.session, u.lastReadAt
-	if u.shared != nil {
-		s, since = u.shared.replyOrder.next(), u.shared.lastProgressAt
-	} else if s.lastSend.at.After(since) {
-		since = s.lastSend.at
+	since := u.lastProgressAt
+	if u.isExclusive() {
+		since = u.lastReadAt
+		if u.session.lastSend.at.After(since) {
+			since = u.session.lastSend.at
+		}
 	}
-	if l.proxy.slowLog.threshold > 0 && l.now.Sub(since) >= l.proxy.slowLog.threshold && s != nil {
-		l.recordSlowCommand(u, s, l.now.Sub(since))
-	}
-}
-
-// recordSlowCommand logs the command that is being answered, unless it is a blocking command.
-func (l *loop) recordSlowCommand(u *upstream, s *session, took time.Duration) {
-	p := s.pending
-	if s.upstream != u || p == nil || !p.CurrentFullySent() || p.HasOnlyInternal() || s.state.ReceivesPushes() {
+	took := l.now.Sub(since)
+	if l.proxy.slowLog.threshold == 0 || took < l.proxy.slowLog.threshold {
 		return
 	}
-	cmd := p.FirstClientCommand()
+	s := u.nextRecipient()
+	if s == nil || s.state.ReceivesPushes() {
+		return
+	}
+	cmd := s.oldestCommand()
 	if s.backend.master.route(cmd).Blocks {
 		return
 	}
@@ -81,4 +80,21 @@ func (l *loop) recordSlowCommand(u *upstream, s *session, took time.Duration) {
 		At: l.now, Took: took.Seconds(), Command: c.Command, Bytes: len(cmd), Node: u.view.Master,
 		Client: c.ID, Address: c.Address, Name: c.Name, Library: c.Library, User: c.User, Listener: c.Listener,
 	})
+}
+
+// nextRecipient returns the client that is waiting for the next reply, or nil.
+func (u *upstream) nextRecipient() *session {
+	s := u.session
+	switch u.role {
+	case roleShared:
+		s = u.shared.replyOrder.next()
+	case roleReplica:
+		if i := slices.IndexFunc(u.replica.inFlight.items(), func(b *readBatch) bool { return b != nil }); i >= 0 {
+			return u.replica.inFlight.items()[i].session
+		}
+	}
+	if s == nil || s.upstream != u || !s.pending.CurrentFullySent() || s.pending.HasOnlyInternal() {
+		return nil
+	}
+	return s
 }

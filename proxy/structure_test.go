@@ -26,13 +26,11 @@ func parseSourceFiles(t *testing.T) map[string]*ast.File {
 }
 
 // TestOnlySubmitWritesCommandsToNodes checks that commands reach nodes only through submit, which
-// checks the View before each write. The exceptions are replica connections, which carry only
-// reads, and holdfast's own ack requests.
+// checks the View before each write.
 func TestOnlySubmitWritesCommandsToNodes(t *testing.T) {
 	writers := map[string][]string{
-		"writeTo":     {"sendAckRequest", "submit", "writeReplica"},
-		"Write":       {"admit", "write", "writeClient", "writeTo"}, // all but writeTo write to clients
-		"WriteRecord": {"writeTo"},
+		"Write":       {"admit", "submit", "write", "writeClient"}, // all but submit write to clients
+		"WriteRecord": {"submit"},
 	}
 	callers := map[string][]string{}
 	for _, file := range parseSourceFiles(t) {

@@ -30,3 +30,13 @@ func (l *loop) flushTunnel(s *session) {
 		s.propagateEOF()
 	}
 }
+
+// replyTunnel forwards a node's bytes, unless the node may have been replaced: in a tunnel, a write's
+// acknowledgement is indistinguishable from a read's result.
+func (l *loop) replyTunnel(u *upstream, b []byte) {
+	if u.staleMaster {
+		l.closeAfterFlush(u.session, closeTunnelLost)
+	} else {
+		l.send(u.session, b)
+	}
+}

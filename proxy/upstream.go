@@ -5,22 +5,24 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/sys"
 	"holdfast/proxy/internal/tlsio"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
 
-// upstream is a connection to a node, created under one View. It is exclusive to one session,
-// shared by many, an unused spare, or a replica or control connection. It never changes nodes: once
-// its View is superseded, nothing more is written, and it only delivers the replies in flight. If
-// the next View verifies the same server process, the upstream continues under that View; see
+// upstream is a connection to a node, created under one View. It never changes nodes: once its View
+// is superseded, nothing more is written, and it only delivers the replies in flight. If the next
+// View verifies the same server process, the upstream continues under that View; see
 // resumeIfSameProcess.
 type upstream struct {
-	session     *session     // its session; if shared, the session whose reply is being handled
-	shared      *sharedState // nil unless shared
-	replica     *replicaConn // nil unless it belongs to a replicaPool
-	control     *controlConn // nil unless it is a control connection
+	role    upstreamRole
+	session *session     // roleExclusive: its session; roleShared: the session whose reply is being handled
+	shared  *sharedState // roleShared
+	replica *replicaConn // roleReplica
+	control *controlConn // roleControl
+
 	backend     *backend
 	fd          int
 	tls         *tlsio.Conn // nil without TLS
@@ -31,22 +33,24 @@ type upstream struct {
 	replacement []byte     // sent to the client in place of the current reply
 	streamMode  streamMode // how the rest of the current reply is handled
 
-	state      upstreamState
-	closedAt   time.Time     // when the node closed it; see upstreamClosedByNode
-	lastReadAt time.Time     // when the node last sent anything
-	writeErr   syscall.Errno // why it can no longer be written to
+	state          upstreamState
+	closedAt       time.Time     // when the node closed it; see upstreamClosedByNode
+	lastReadAt     time.Time     // when the node last sent anything
+	lastProgressAt time.Time     // roleShared and roleReplica: when the last reply arrived, or the first command was written after an idle period
+	writeErr       syscall.Errno // why it can no longer be written to
 
-	writeBlocked  bool // the socket's send buffer is full
-	throttled     bool // reading has stopped because the client is slow
-	readPending   bool // there may be unread bytes
-	writeShutdown bool // holdfast has closed its write side
-	nodeClosed    bool // the node has closed its side
-	staleMaster   bool // another node may have been promoted before the bytes being handled arrived
-	tainted       bool // must not be reused by another session: its state may be unknown, or the node remembers that it used tracking
-	wrongLabel    bool // a busy node may have refused the commands of setLabel
-	helloPending  bool // a HELLO that switches it to its session's protocol is in flight
-	roleVerified  bool // the role was verified, by the View's probe or on this connection
-	watched       bool // in loop.watched
+	writeBlocked   bool // the socket's send buffer is full
+	throttled      bool // reading has stopped because the client is slow
+	readPending    bool // there may be unread bytes
+	writeShutdown  bool // holdfast has closed its write side
+	nodeClosed     bool // the node has closed its side
+	staleMaster    bool // another node may have been promoted before the bytes being handled arrived
+	tainted        bool // must not be reused by another session: its state may be unknown, or the node remembers that it used tracking
+	wrongLabel     bool // a busy node may have refused the commands of setLabel
+	helloPending   bool // a HELLO that switches it to its session's protocol is in flight
+	roleVerified   bool // the role was verified, by the View's probe or on this connection
+	flushScheduled bool // in loop.flushQueue
+	watched        bool // in loop.watched
 
 	// closedBeforeResume is set if the node closed it under an earlier View, but the loop had not
 	// noticed yet. Such a close is part of the failover.
@@ -63,6 +67,20 @@ type upstream struct {
 	label     command.Label
 	idleSince time.Time
 }
+
+// upstreamRole is what an upstream is used for. All roles share the code that opens, reads, writes and
+// closes a connection. They differ in who gets a reply (handleReply), and in what a lost connection
+// means (onUpstreamLost). A spare takes one of the first three roles, and returns from it.
+type upstreamRole uint8
+
+const (
+	roleExclusive upstreamRole = iota // carries the commands of one session
+	roleShared                        // carries the commands of many sessions
+	roleAuthProbe                     // carries cmdAuthProbe
+	roleSpare                         // unused
+	roleReplica                       // carries batches of reads to a replica
+	roleControl                       // carries ack requests
+)
 
 // upstreamState is how close an upstream is to being closed. It only advances, possibly skipping
 // steps, except that a suspended upstream reopens if the next View verifies the same server
@@ -106,9 +124,31 @@ func (u *upstream) isReusable() bool {
 	return u.usable() && len(u.in) == 0 && u.streamMode == streamNone && !u.readPending && !u.writeBlocked
 }
 
-// isSpare reports whether no session is using the connection. That is also true of replica and
-// control connections, which callers must rule out first.
-func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
+// isShared reports whether u, which may be nil, has roleShared.
+func (u *upstream) isShared() bool { return u != nil && u.role == roleShared }
+
+// isExclusive reports whether u, which may be nil, has roleExclusive.
+func (u *upstream) isExclusive() bool { return u != nil && u.role == roleExclusive }
+
+// ownsUpstream reports whether u is open in this loop.
+func (l *loop) ownsUpstream(u *upstream) bool { return l.slots[u.fd].upstream == u }
+
+// tcpUserTimeout is how long data sent to a node may remain unacknowledged by TCP.
+const tcpUserTimeout = time.Minute
+
+// addUpstream takes over a connection. It sets c.FD to -1, and closes it if there is an error.
+func (l *loop) addUpstream(role upstreamRole, backend *backend, v *sentinel.View, c *connect.Conn) (*upstream, error) {
+	u := &upstream{role: role, backend: backend, view: v, fd: c.FD, id: c.ID, tls: c.TLS, roleVerified: c.RoleVerified}
+	c.FD = -1
+	if _, err := l.registerFD(u.fd, nil, u); err != nil {
+		l.closeAndUnregisterFD(u.fd)
+		return nil, err
+	}
+	sys.SetUserTimeout(u.fd, tcpUserTimeout)
+	backend.counters.add(statUpstreamsOpened, 1)
+	l.proxy.upstreams.Add(1)
+	return u, nil
+}
 
 // closeUpstream closes an upstream. After a normal close, the local port stays in TIME_WAIT for a
 // minute, so 500 clients per second with exclusive upstreams would exhaust all ports. The
@@ -117,7 +157,7 @@ func (u *upstream) isSpare() bool { return u.shared == nil && u.session == nil }
 func (l *loop) closeUpstream(u *upstream) {
 	u.endLease()
 	u.in, u.tls = l.buffers.put(u.in), nil
-	if allAnswered := u.shared == nil && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || sys.UnackedBytes(u.fd) > 0 {
+	if allAnswered := u.isExclusive() && u.session != nil && u.session.pending == nil && !u.session.listener.tunnel; allAnswered || sys.UnackedBytes(u.fd) > 0 {
 		sys.ResetOnClose(u.fd)
 	}
 	l.closeAndUnregisterFD(u.fd)

@@ -10,32 +10,19 @@ import (
 
 // onUpstreamEvent handles an event on a connection to a node.
 func (l *loop) onUpstreamEvent(u *upstream, ev uint32) {
-	switch {
-	case u.replica != nil:
-		l.onReplicaEvent(u.replica, ev)
-		return
-	case u.control != nil:
-		l.onControlConnEvent(u.control, ev)
-		return
-	case u.isSpare():
-		l.onSpareEvent(u, ev)
-		return
-	}
 	if ev&sys.EventWrite != 0 && u.writeBlocked {
 		u.writeBlocked = false
-		if u.shared != nil {
-			l.scheduleFlush(u)
-			l.wakeAll(waitSocket)
-		} else {
+		switch u.role {
+		case roleExclusive:
 			l.flush(u.session)
 			l.wake(u.session)
+		case roleShared, roleReplica:
+			l.scheduleFlush(u)
+			l.wakeAll(waitSocket)
 		}
 	}
 	if ev&sys.EventRead != 0 {
-		u.readPending = true
-		if ev&sys.EventPeerClosed != 0 {
-			u.nodeClosed = true
-		}
+		u.readPending, u.nodeClosed = true, u.nodeClosed || ev&sys.EventPeerClosed != 0
 		l.readUpstream(u)
 	}
 }
@@ -43,16 +30,16 @@ func (l *loop) onUpstreamEvent(u *upstream, ev uint32) {
 // readUpstream reads replies, at most one buffer per round. It does not read while the client is
 // slow, so that Redis sees the same back pressure as on a direct connection.
 func (l *loop) readUpstream(u *upstream) {
-	for l.slots[u.fd].upstream == u && u.state < upstreamClosedByNode && !u.isSpare() {
-		if l.shouldThrottle(u) {
-			u.throttled = true
+	for l.ownsUpstream(u) && u.state < upstreamClosedByNode {
+		u.throttled = l.shouldThrottle(u)
+		if u.throttled {
 			return
 		}
 		start := copy(l.buf, u.in)
 		n, full, errno := l.readFrom(u.fd, u.tls, l.buf[start:])
 		switch {
 		case errno == syscall.EAGAIN && u.writeErr == 0:
-			u.readPending, u.throttled = false, false
+			u.readPending = false
 			return
 		case errno == syscall.EAGAIN:
 			l.onUpstreamClosed(u, u.writeErr)
@@ -64,30 +51,23 @@ func (l *loop) readUpstream(u *upstream) {
 		if start == 0 && u.streamMode == streamNone {
 			l.checkSlowReply(u)
 		}
-		u.lastReadAt = l.now
-		if u.in = u.in[:0]; u.shared == nil {
-			u.in = l.buffers.put(u.in) // an exclusive upstream rarely needs the buffer again; a shared one does
+		u.in, u.lastReadAt, u.readPending = u.in[:0], l.now, full || u.nodeClosed
+		if u.isExclusive() {
+			u.in = l.buffers.put(u.in) // it rarely needs the buffer again
 		}
-		if !full && !u.nodeClosed {
-			u.readPending, u.throttled = false, false
+		if u.isExclusive() || u.isShared() {
+			v := u.backend.freshView()
+			u.staleMaster = v != u.view && v.MayHaveReplaced(u.view, time.Now())
 		}
-		v := u.backend.freshView()
-		u.staleMaster = v != u.view && v.MayHaveReplaced(u.view, time.Now())
-		switch {
-		case u.shared != nil:
-			l.handleSharedReplies(u, l.buf[:start+n], start)
-		case u.session.listener.tunnel && u.staleMaster:
-			l.closeAfterFlush(u.session, closeTunnelLost) // in a tunnel, a write's acknowledgement is indistinguishable from a read's result
-		case u.session.listener.tunnel:
-			l.send(u.session, l.buf[:n])
-		default:
+		if u.isExclusive() && u.session.listener.tunnel {
+			l.replyTunnel(u, l.buf[:n])
+		} else {
 			l.handleReplies(u, l.buf[:start+n], start)
 		}
 		if full {
 			l.scheduleUpstreamRead(u)
-			return
 		}
-		if !u.nodeClosed {
+		if full || !u.nodeClosed {
 			return
 		}
 	}
@@ -95,97 +75,180 @@ func (l *loop) readUpstream(u *upstream) {
 
 // scheduleUpstreamRead schedules an upstream to be read in the next round.
 func (l *loop) scheduleUpstreamRead(u *upstream) {
-	switch u.readPending = true; {
-	case u.shared != nil:
-		l.readQueue = append(l.readQueue, u)
-	case u.session != nil:
+	u.readPending = true
+	if u.isExclusive() {
 		l.wake(u.session)
+	} else {
+		l.readQueue = append(l.readQueue, u)
 	}
 }
 
-// readQueued reads the shared upstreams that were deferred in the previous round.
+// unthrottle makes a throttled upstream check again whether it may be read.
+func (l *loop) unthrottle(u *upstream) {
+	if u != nil && u.throttled {
+		l.scheduleUpstreamRead(u)
+	}
+}
+
+// readQueued reads the upstreams that were scheduled in the previous round.
 func (l *loop) readQueued() {
 	queue := l.readQueue
 	l.readQueue = nil
 	for _, u := range queue {
-		if u.shared != nil && l.slots[u.fd].upstream == u {
-			l.readUpstream(u)
-			l.enforceMemoryLimits()
-		}
+		l.readUpstream(u)
+		l.enforceMemoryLimits()
 	}
 }
 
-// handleReplies matches the replies on an exclusive upstream to the pending commands. buf[:at] has
-// already been scanned. Replies that need no change are sent to the client directly from buf.
-func (l *loop) handleReplies(u *upstream, buf []byte, at int) {
-	s := u.session
-	runStart, pos := 0, 0 // buf[runStart:pos] has not been sent to the client yet; the current reply starts at pos
-	for at < len(buf) && u.state != upstreamDead {
-		n, done, err := u.scanner.Scan(buf[at:])
-		at += n
+// replyBuffer is the data of one read from a node, while its replies are being handled. Replies that
+// need no change are sent straight from it, and consecutive ones for a client are sent together:
+//
+//	handled | earlier replies, unsent | current reply | not scanned yet
+//	     unsent                     start            end
+type replyBuffer struct {
+	data               []byte
+	unsent, start, end int
+
+	// On a shared upstream:
+	to       *session // the owner of the earlier replies
+	fastPath bool     // the result of canUseFastPath for it
+	numFast  int      // how many of them took the fast path and are not counted yet
+}
+
+func (in *replyBuffer) reply() []byte { return in.data[in.start:in.end] }
+
+// takeEarlier returns the earlier replies, which the caller must send.
+func (in *replyBuffer) takeEarlier() (p []byte) {
+	p, in.unsent = in.data[in.unsent:in.start], in.start
+	return p
+}
+
+// take is like takeEarlier, but includes the current reply.
+func (in *replyBuffer) take() (p []byte) {
+	p, in.unsent = in.data[in.unsent:in.end], in.end
+	return p
+}
+
+// handleReplies handles the replies in data, of which data[:scanned] has already been scanned.
+func (l *loop) handleReplies(u *upstream, data []byte, scanned int) {
+	in := replyBuffer{data: data, end: scanned}
+	for in.end < len(data) && u.state != upstreamDead {
+		n, done, err := u.scanner.Scan(data[in.end:])
+		in.end += n
 		if err != nil {
-			if l.send(s, buf[runStart:pos]) {
-				l.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
-			}
+			l.sendEarlier(u, &in)
+			l.onUpstreamLost(u, "invalid RESP reply: "+err.Error())
 			return
 		}
 		if !done {
 			break
 		}
-		var ok bool
-		if runStart, ok = l.handleReply(u, s, buf, runStart, pos, at); !ok {
+		if !l.handleReply(u, &in) {
 			return
 		}
-		pos = at
+		in.start = in.end
 	}
-	if l.handlePartialReply(u, buf[:at], runStart, pos) {
-		l.afterReplies(u)
-	}
-}
-
-// handleReply processes the reply buf[pos:at], which belongs to s, and sends it immediately if it
-// cannot be batched with later ones. buf[runStart:pos] contains earlier replies to s that have not
-// been sent yet. It returns the new start of the unsent replies. ok is false if s no longer uses
-// the upstream.
-func (l *loop) handleReply(u *upstream, s *session, buf []byte, runStart, pos, at int) (unsent int, ok bool) {
-	large := u.streamMode != streamNone
-	deliver := l.processReply(u, buf[pos:at])
-	if deliver && !large && buf[pos] == '-' {
-		u.backend.counters.addErrorReply(buf[pos:at])
-	}
-	if s.out.needsAck || !deliver {
-		if !l.sendSeparately(s, u, buf[runStart:pos], buf[pos:at], deliver) {
-			return at, false
-		}
-		runStart = at
-	}
-	if u.state != upstreamDead && (s.out.notificationPending || s.pending != nil && s.pending.HeadIsSynthetic()) {
-		if !l.send(s, buf[runStart:at]) || !l.sendSyntheticReplies(s) {
-			return at, false
-		}
-		runStart = at
-	}
-	return runStart, s.upstream == u
-}
-
-// handlePartialReply handles the end of a buffer: buf[runStart:pos] has not been sent to the client
-// yet, and buf[pos:] is the start of an incomplete reply. It returns false if the session is
-// closed.
-func (l *loop) handlePartialReply(u *upstream, buf []byte, runStart, pos int) bool {
-	partial := buf[pos:]
-	if len(partial) > maxBufferedReply && u.streamMode == streamNone {
-		if u.streamMode = l.chooseStreamMode(u, partial); u.streamMode == streamReply {
-			l.send(u.session, buf[runStart:pos])
-			runStart = len(buf) - len(l.startStreamedReply(u, partial))
-		}
+	l.sendEarlier(u, &in)
+	if in.start < in.end && l.ownsUpstream(u) {
+		l.handlePartialReply(u, &in)
 	}
 	switch {
-	case len(partial) > 0 && (u.streamMode == streamReply || u.streamMode == streamPush):
-		return l.send(u.session, buf[runStart:])
-	case u.streamMode == streamNone && len(partial) > 0:
-		u.in = l.buffers.appendTo(nil, partial)
+	case !l.ownsUpstream(u):
+	case u.isExclusive():
+		l.afterReplies(u)
+	case u.isShared() && (!u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil):
+		l.scheduleFlush(u)
+	case u.role == roleReplica:
+		l.afterReplicaReplies(u.replica)
 	}
-	return l.send(u.session, buf[runStart:pos])
+}
+
+// handleReply passes a complete reply, or the end of a streamed one, to its owner. It returns false
+// if the rest of the buffer must not be handled.
+func (l *loop) handleReply(u *upstream, in *replyBuffer) bool {
+	switch u.role {
+	case roleShared:
+		return l.handleSharedReply(u, in)
+	case roleExclusive:
+		return l.handleSessionReply(u, in)
+	case roleReplica:
+		return l.handleReplicaReply(u.replica, in)
+	case roleControl:
+		return l.handleAckReply(u.control, in)
+	case roleAuthProbe:
+		return l.handleAuthProbeReply(u, in)
+	}
+	l.onUpstreamLost(u, reasonStrayReply)
+	return false
+}
+
+// sendEarlier sends the replies before the current one to their client.
+func (l *loop) sendEarlier(u *upstream, in *replyBuffer) {
+	switch u.role {
+	case roleShared:
+		l.deliver(u, in)
+	case roleExclusive:
+		l.send(u.session, in.takeEarlier())
+	case roleReplica:
+		l.sendToBatch(u.replica.current(), in.takeEarlier())
+	}
+}
+
+// handleSessionReply processes the current reply, which belongs to u.session, and sends it
+// immediately if it cannot be sent together with later ones. It returns false if that session no
+// longer uses the upstream.
+func (l *loop) handleSessionReply(u *upstream, in *replyBuffer) bool {
+	s, reply, large := u.session, in.reply(), u.streamMode != streamNone
+	deliver := l.processReply(u, reply)
+	if deliver && !large && reply[0] == '-' {
+		u.backend.counters.addErrorReply(reply)
+	}
+	if s.out.needsAck || !deliver {
+		l.send(s, in.takeEarlier())
+		l.sendSeparately(s, u, in.take(), deliver)
+	}
+	if s.upstream == u && u.state != upstreamDead && (s.out.notificationPending || s.pending != nil && s.pending.HeadIsSynthetic()) {
+		l.send(s, in.take())
+		l.sendSyntheticReplies(s)
+	}
+	return s.upstream == u
+}
+
+// handlePartialReply handles the incomplete reply at the end of a buffer. It is kept until the rest
+// arrives, unless it is large.
+func (l *loop) handlePartialReply(u *upstream, in *replyBuffer) {
+	partial := in.reply()
+	switch {
+	case u.streamMode == streamNone && len(partial) <= maxBufferedReply:
+		u.in = l.buffers.appendTo(u.in, partial)
+	case u.role == roleReplica:
+		l.streamReplicaReply(u.replica, in)
+	case u.isExclusive():
+		l.streamSessionReply(u, partial)
+	case u.isShared():
+		l.streamSharedReply(u, in)
+	default:
+		l.onUpstreamLost(u, reasonStrayReply)
+	}
+}
+
+// streamSessionReply handles a part of a large reply for u.session.
+func (l *loop) streamSessionReply(u *upstream, partial []byte) {
+	s := u.session
+	if u.streamMode == streamNone {
+		u.streamMode = l.chooseStreamMode(u, partial)
+		if u.streamMode == streamReply {
+			if s.replyNeedsAck(partial, true) {
+				l.bufferUnconfirmed(s, nil)
+			}
+			head, n := u.rewriteLargeReplyHead(partial)
+			l.send(s, head)
+			partial = partial[n:]
+		}
+	}
+	if u.streamMode == streamReply || u.streamMode == streamPush {
+		l.send(s, partial)
+	}
 }
 
 // chooseStreamMode decides how to handle a reply that is too large to buffer.
@@ -201,19 +264,23 @@ func (l *loop) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	case p.HasRetries() || u.isStaleWriteReply(u.session, partial) || !u.inspectLargeReply(partial):
 		return streamDiscard
 	}
-	if u.session.pin.pinTemporarily(command.PinLarge); u.session.out.replyMode != replyModeOn {
+	u.session.pin.pinTemporarily(command.PinLarge)
+	if u.session.out.replyMode != replyModeOn {
 		return streamSuppressed
 	}
 	return streamReply
 }
 
-// startStreamedReply prepares to stream a large reply. It sends the rewritten head, if any, and
-// returns the part of partial that remains to be sent.
-func (l *loop) startStreamedReply(u *upstream, partial []byte) []byte {
-	if u.session.replyNeedsAck(partial, true) {
-		l.bufferUnconfirmed(u.session, nil)
+const reasonStrayReply = "sent a reply that matches no command"
+
+// onStrayReply closes an upstream of many clients that has sent an unexpected reply, because later
+// replies can no longer be matched to them.
+func (l *loop) onStrayReply(u *upstream, in *replyBuffer) {
+	l.sendEarlier(u, in)
+	action := "closing the shared connection"
+	if u.role == roleReplica {
+		action = "closing the connection to the replica"
 	}
-	head, n := u.rewriteLargeReplyHead(partial)
-	l.send(u.session, head)
-	return partial[n:]
+	l.reportUnexpectedReply(u, in.reply(), action)
+	l.onUpstreamLost(u, reasonStrayReply)
 }

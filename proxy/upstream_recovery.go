@@ -12,17 +12,36 @@ import (
 
 // onUpstreamLost handles the loss of an upstream and recovers the commands in flight.
 func (l *loop) onUpstreamLost(u *upstream, reason string) {
-	expected := !u.usable() // it was already being abandoned, so its loss says nothing about the node
-	if u.setState(upstreamDead); !expected {
-		u.backend.master.tracker.Doubt(u.view, reason)
-		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.shared != nil).Str("reason", reason).Str("why", reason).Msg("connection to the node lost")
-	}
-	u.backend.counters.add(statUpstreamsLost, 1)
-	if u.shared != nil {
-		l.onSharedLost(u, expected)
+	if !l.ownsUpstream(u) {
 		return
 	}
+	switch u.role {
+	case roleSpare:
+		u.backend.spares.remove(u)
+		l.closeUpstream(u)
+	case roleAuthProbe:
+		l.abortAuthProbe(u.backend)
+	case roleControl:
+		l.onControlConnError(u.control.tracker, errControlConnBroken)
+	case roleReplica:
+		l.onReplicaLost(u.replica, reason)
+	default:
+		l.onMasterConnLost(u, reason)
+	}
+}
+
+// onMasterConnLost is onUpstreamLost for a connection that carries clients' commands to a master.
+func (l *loop) onMasterConnLost(u *upstream, reason string) {
+	expected := !u.usable() // it was already being abandoned, so its loss says nothing about the node
+	u.setState(upstreamDead)
+	u.backend.counters.add(statUpstreamsLost, 1)
+	if !expected {
+		u.backend.master.tracker.Doubt(u.view, reason)
+		l.log.Debug().Str("master", u.backend.master.name).Str("node", u.view.Master).Bool("shared", u.isShared()).Str("reason", reason).Str("why", reason).Msg("connection to the node lost")
+	}
 	switch s := u.session; {
+	case u.isShared():
+		l.onSharedLost(u, expected)
 	case s.listener.tunnel && expected:
 		l.closeAfterFlush(s, closeTunnelLost)
 	case s.listener.tunnel, s.halfClosed(), u.writeShutdown && s.pending != nil && s.pending.CurrentFullySent():
@@ -38,7 +57,7 @@ func (l *loop) onUpstreamLost(u *upstream, reason string) {
 // leaveUpstream detaches a session from its upstream. recoverSession handles the commands that were
 // sent but not answered; the rest wait for the next upstream.
 func (l *loop) leaveUpstream(s *session) {
-	if s.sharedState() != nil && s.pending.AwaitsSharedReply() {
+	if s.upstream.isShared() && s.pending.AwaitsSharedReply() {
 		s.upstream.setState(upstreamDraining) // the next reply, or the rest of a partial command, would have no owner
 	}
 	l.recoverAndDetach(s)
@@ -75,7 +94,7 @@ func (l *loop) detach(s *session) {
 		return
 	}
 	if u := s.upstream; u != nil {
-		if s.upstream = nil; u.shared != nil {
+		if s.upstream = nil; u.isShared() {
 			l.detachShared(s, u)
 		} else {
 			l.closeUpstream(u)
@@ -165,12 +184,12 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	reason := reasonClosedByNode
 	if errno != 0 {
 		reason = errno.Error()
-	} else if u.shared == nil && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
+	} else if u.isExclusive() && u.session.pending != nil && u.tls == nil && !u.writeShutdown {
 		// The node's FIN acknowledges everything that it received, so the rest never arrived.
 		u.session.pending.MarkUnsent(sys.UnackedBytes(u.fd))
 	}
 	closedByNode := errno == 0 || errno == syscall.ECONNRESET || errno == syscall.EPIPE
-	if s := u.session; !closedByNode || u.shared != nil || !u.usable() || u.closedBeforeResume || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
+	if s := u.session; !closedByNode || !u.isExclusive() || !u.usable() || u.closedBeforeResume || s.listener.tunnel || s.halfClosed() || u.writeShutdown || l.proxy.releaseOnPromotion && u.backend.masterChangedWithin(promotionGracePeriod, l.now) {
 		l.onUpstreamLost(u, reason)
 		return
 	}

@@ -4,6 +4,7 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast/config"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
@@ -25,20 +26,28 @@ func (backend *backend) freshView() *sentinel.View {
 	return backend.master.tracker.View()
 }
 
-// submit writes to a master and returns how many bytes of b were consumed. Client commands reach a
-// master only through submit, so this is where the View is checked: nothing is written under a
-// superseded View. ok is false if nothing more can be written.
+// submit writes to an upstream that is not write-blocked, and returns how many bytes of b were
+// consumed; with TLS, at most one record. Nothing else writes to a node, so this is where the View
+// is checked: no client command reaches a master under a superseded View. Replicas only get reads,
+// and ack requests must still confirm the writes from before a fence. ok is false if nothing more can
+// be written.
 func (l *loop) submit(u *upstream, b []byte) (n int, ok bool) {
-	if u.backend.freshView() != u.view {
+	if u.role != roleReplica && u.role != roleControl && u.backend.freshView() != u.view {
 		u.setState(upstreamSuspended) // onView will follow
 		return 0, false
 	}
-	n, full, errno := l.writeTo(u, b)
+	var errno syscall.Errno
+	if u.tls != nil {
+		n, u.writeBlocked, errno = u.tls.WriteRecord(u.fd, b, &l.tlsBuf)
+	} else {
+		n, errno = sys.Write(u.fd, b)
+		u.writeBlocked = n < len(b)
+	}
 	if errno != 0 && errno != syscall.EAGAIN {
-		l.onWriteError(u, errno)
+		u.writeErr, u.writeBlocked, u.nodeClosed = errno, true, true
+		l.scheduleUpstreamRead(u) // what the node has already sent may explain the error
 		return 0, false
 	}
-	u.writeBlocked = full
 	return n, true
 }
 
@@ -49,15 +58,11 @@ func (l *loop) flush(s *session) {
 		return
 	}
 	u, p := s.upstream, s.pending
-	if u == nil || p == nil || !u.usable() || s.phase == phaseRetryWait || p.HasRetries() {
+	if u == nil || p == nil || p.Empty() || !u.usable() || s.phase == phaseRetryWait || p.HasRetries() {
 		return
 	}
-	if u.shared != nil {
+	if u.isShared() {
 		l.enqueueWriter(s, u)
-		return
-	}
-	if u.writeBlocked || len(p.Unsent()) == 0 && !u.tls.HasUnsent() {
-		s.propagateEOF()
 		return
 	}
 	for !u.writeBlocked && (len(p.Unsent()) > 0 || u.tls.HasUnsent()) {
@@ -69,19 +74,8 @@ func (l *loop) flush(s *session) {
 		l.markSent(s)
 		l.watch(u)
 	}
-	if p.Last().Has(inflight.Large) {
-		p.DropStreamedBytes()
-	} else {
-		l.limitLog(s)
-	}
+	l.limitLog(s)
 	s.propagateEOF()
-}
-
-// onWriteError schedules a final read of an upstream that can no longer be written to, after which
-// it is closed. What the node has already sent may explain the error.
-func (l *loop) onWriteError(u *upstream, errno syscall.Errno) {
-	u.writeErr, u.writeBlocked, u.nodeClosed = errno, true, true
-	l.scheduleUpstreamRead(u)
 }
 
 // closeWrite closes the write side, which makes the node cancel any blocking command.
@@ -91,4 +85,41 @@ func (u *upstream) closeWrite() {
 		u.tls.SendCloseNotify(u.fd)
 	}
 	sys.ShutdownWrite(u.fd)
+}
+
+// limitLog drops the sent bytes of a large command, and those of other commands once they exceed
+// limits.replay_bytes. It records what replyNeedsAck must know about them.
+func (l *loop) limitLog(s *session) {
+	switch {
+	case s.pending.Last().Has(inflight.Large):
+		s.pending.DropStreamedBytes()
+	case len(s.pending.Bytes()) <= l.proxy.replayBytes:
+	case s.listener.cfg.Acknowledge == config.AckMaster:
+		s.pending.DropSentBytes(nil)
+	default:
+		s.pending.DropSentBytes(s.backend.master.server.Table())
+	}
+}
+
+// scheduleFlush schedules a shared or replica upstream to be flushed at the end of the round.
+// Everything queued by then is written together, so that the node receives batches.
+func (l *loop) scheduleFlush(u *upstream) {
+	if !u.flushScheduled {
+		u.flushScheduled = true
+		l.flushQueue = append(l.flushQueue, u)
+	}
+}
+
+// flushQueued flushes the upstreams scheduled in this round.
+func (l *loop) flushQueued() {
+	for len(l.flushQueue) > 0 {
+		u := l.flushQueue[len(l.flushQueue)-1]
+		l.flushQueue = l.flushQueue[:len(l.flushQueue)-1]
+		u.flushScheduled = false
+		if u.role == roleReplica && l.ownsUpstream(u) {
+			l.flushReplica(u.replica)
+		} else {
+			l.flushOrRetire(u)
+		}
+	}
 }

@@ -105,7 +105,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 		l.closeOrReconnect(u)
 	case u.resumeIfSameProcess(v):
 		l.flush(s)
-	case v.Serving() && u.shared != nil, !v.Serving() && !s.listener.tunnel && s.awaitsReplica():
+	case v.Serving() && u.isShared(), !v.Serving() && !s.listener.tunnel && s.awaitsReplica():
 		l.leaveUpstream(s)
 	case v.Serving():
 		u.setState(upstreamSuspended)
@@ -121,7 +121,7 @@ func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
 		return false
 	}
-	u.view, u.closedBeforeResume = v, u.shared == nil && sys.PeerClosed(u.fd)
+	u.view, u.closedBeforeResume = v, u.isExclusive() && sys.PeerClosed(u.fd)
 	u.setState(upstreamOpen)
 	return true
 }
