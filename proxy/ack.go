@@ -38,9 +38,9 @@ type ackTracker struct {
 	request       ackRequest   // the request in flight; zero if there is none
 	control       *controlConn // nil if not connected
 	needsPoll     bool         // a request is needed even if no session has unconfirmed replies
-	lastRequestAt time.Time    // when the last request was started
-	retryAt       time.Time    // earliest time for the next request after a failed one
-	lastReplyAt   time.Time    // when the master last replied to a request, even with an error
+	lastRequestAt instant      // when the last request was started
+	retry         backoff      // after a failed request
+	lastReplyAt   instant      // when the master last replied to a request, even with an error
 
 	view *sentinel.View // the most recent serving View, if there has been one
 	replication.Progress
@@ -146,14 +146,14 @@ func (l *loop) sendAckRequests() {
 
 // shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
 // Polling continues while the master is fenced, because the failover may be aborted.
-func (acks *ackTracker) shouldPoll(now time.Time) bool {
-	return acks.needsPoll && !acks.backend.view.MayHaveReplaced(acks.view, now)
+func (acks *ackTracker) shouldPoll(now instant) bool {
+	return acks.needsPoll && !acks.backend.view.MayHaveReplaced(acks.view, now.Time())
 }
 
 // startRequest sets up the next ack request if one is due, and reports whether it did.
-func (acks *ackTracker) startRequest(now time.Time) bool {
+func (acks *ackTracker) startRequest(now instant) bool {
 	switch {
-	case acks.requestInFlight() || now.Before(acks.retryAt):
+	case acks.requestInFlight() || acks.retry.isActive(now):
 		return false
 	case len(acks.sessions) > 0:
 		acks.request.view = acks.sessions[0].out.unconfirmed.writes[0].view
@@ -186,7 +186,7 @@ func (l *loop) onAckResult(acks *ackTracker, result ackResult, err error) {
 	}
 	valid := err == nil && !backend.freshView().MayHaveReplaced(v, time.Now())
 	if !valid {
-		acks.retryAt = l.now.Add(ackWaitTimeout)
+		acks.retry.delay(l.now, ackWaitTimeout)
 	}
 	l.releaseConfirmed(acks, func(w *unconfirmedWrite) bool {
 		return valid && w.requestSeq <= acks.requestSeq && w.replicas <= result.acked && sameProcess(w.view, v)
@@ -197,7 +197,8 @@ func (l *loop) onAckResult(acks *ackTracker, result ackResult, err error) {
 // never be confirmed, so the request in flight is cancelled.
 func (l *loop) applyViewToAcks(backend *backend) {
 	for _, acks := range backend.ackTrackers {
-		if acks.retryAt = (time.Time{}); !backend.view.Serving() {
+		acks.retry = backoff{}
+		if !backend.view.Serving() {
 			continue
 		}
 		if otherProcess(backend.view, acks.view) {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"os"
 	"strconv"
-	"time"
 
 	"holdfast/node"
 	"holdfast/proxy/internal/connect"
@@ -20,7 +19,7 @@ type controlConn struct {
 	view       *sentinel.View
 	upstream   *upstream          // nil while dialing
 	cancel     context.CancelFunc // cancels the dial
-	sentAt     time.Time          // when the last request was written
+	sentAt     instant            // when the last request was written
 	result     ackResult          // of the request in flight
 	hasReplied bool               // at least one request succeeded on this connection
 }

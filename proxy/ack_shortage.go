@@ -31,7 +31,7 @@ func (lis *listener) requiredReplicas(v *sentinel.View) int {
 // requires for at least acknowledge_timeout.
 func (l *loop) hasReplicaShortage(s *session) bool {
 	acks := s.ackTracker()
-	if !acks.HasFewerThan(s.listener.requiredReplicas(acks.view), time.Duration(s.listener.cfg.AcknowledgeTimeout), l.now) {
+	if !acks.HasFewerThan(s.listener.requiredReplicas(acks.view), time.Duration(s.listener.cfg.AcknowledgeTimeout), l.now.Time()) {
 		return false
 	}
 	acks.needsPoll = true
@@ -41,14 +41,14 @@ func (l *loop) hasReplicaShortage(s *session) bool {
 // applyResult applies the result of an ack request. Polling continues until the replicas confirm.
 // Otherwise the next write, which may come much later, could be refused because of a problem that
 // no longer exists.
-func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool, err error, now time.Time) {
+func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool, err error, now instant) {
 	if otherProcess(acks.view, v) {
 		return
 	}
 	if err != nil {
 		linked = -1
 	}
-	acks.RecordResult(linked, confirmed, now)
+	acks.RecordResult(linked, confirmed, now.Time())
 	acks.needsPoll = acks.needsPoll || !confirmed
 }
 
@@ -63,19 +63,19 @@ func (l *loop) mayWrite(s *session) bool {
 	case limit == 0:
 		return true
 	}
-	return s.ackTracker().UnreplicatedFor(l.now) <= limit
+	return s.ackTracker().UnreplicatedFor(l.now.Time()) <= limit
 }
 
 // recordWrite records a write that the master has answered.
-func (acks *ackTracker) recordWrite(now time.Time) {
+func (acks *ackTracker) recordWrite(now instant) {
 	acks.needsPoll = true
-	acks.RecordWrite(now)
+	acks.RecordWrite(now.Time())
 }
 
 // noReplicasError returns the error reply to a refused write, including the reason.
-func (acks *ackTracker) noReplicasError(now time.Time) []byte {
+func (acks *ackTracker) noReplicasError(now instant) []byte {
 	lis := acks.listener
-	if age := acks.UnreplicatedFor(now); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
+	if age := acks.UnreplicatedFor(now.Time()); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
 		return fmt.Appendf(nil, "-NOREPLICAS a write made %v ago has not been replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
 	}
 	return fmt.Appendf(nil, "-NOREPLICAS not enough replicas are connected to the master: %d connected, %d required (acknowledge); the command was not executed\r\n", acks.Linked(), lis.requiredReplicas(acks.backend.view))

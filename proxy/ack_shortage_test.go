@@ -185,7 +185,7 @@ func TestAddedReplicaIsNoShortage(t *testing.T) {
 			acks := l.backends[0].ackTrackers[0]
 			ended = !acks.needsPoll && !acks.requestInFlight()
 			if ended {
-				acks.RecordResult(acks.Linked(), true, l.now.Add(-testTimeout)) // the last result again, as if acknowledge_timeout had passed
+				acks.RecordResult(acks.Linked(), true, l.now.Add(-testTimeout).Time()) // the last result again, as if acknowledge_timeout had passed
 			}
 		})
 		return ended

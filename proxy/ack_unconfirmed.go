@@ -26,7 +26,7 @@ type unconfirmedWrite struct {
 	view        *sentinel.View // the View under which the master replied
 	requestSeq  uint64         // number of the first ack request that covers the write
 	replicas    int            // number of replicas that must confirm the write
-	repliedAt   time.Time
+	repliedAt   instant
 	effect      command.WriteResult
 }
 
@@ -124,11 +124,11 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 // checkTimeout reports whether to stop waiting for the write's confirmation, and returns the error
 // that replaces its reply. errReply is nil if the client should get the original reply anyway,
 // because an error would lose the data in it.
-func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expired bool, errReply []byte) {
+func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired bool, errReply []byte) {
 	v, limit := acks.backend.view, time.Duration(acks.listener.cfg.AcknowledgeTimeout)
 	masterLost, deadline := v.Serving() && otherProcess(v, w.view), w.repliedAt.Add(limit)
 	switch {
-	case !masterLost && now.Before(deadline):
+	case !masterLost && now < deadline:
 		return false, nil
 	case w.effect == command.ResultTaken:
 		return true, nil // if the next master still has the removed elements, they are delivered twice
@@ -138,7 +138,7 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now time.Time) (expire
 		// The client may treat this reply as an acknowledgement, so wait until it is known whether
 		// the master has crashed.
 		failoverTimeout := config.Hold{MaxWait: config.Auto}.Wait(acks.backend.master.tracker.DownAfter())
-		if expired = now.Sub(deadline) >= failoverTimeout || v.Serving() && !acks.lastReplyAt.Before(deadline); !expired || v.Serving() {
+		if expired = now.Sub(deadline) >= failoverTimeout || v.Serving() && acks.lastReplyAt >= deadline; !expired || v.Serving() {
 			return expired, nil
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"holdfast/config"
 	"holdfast/proxy/internal/sys"
@@ -71,7 +70,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 	eventually(t, "the node to stop accepting data", func() bool {
 		allStuck := true // otherwise another upstream could become stuck after CloseClientsAt
 		env.forEachSharedUpstream(func(u *upstream) {
-			allStuck = allStuck && (sys.UnackedBytes(u.fd) == 0 || u.isStuck(time.Now().Add(-stallThreshold)))
+			allStuck = allStuck && (sys.UnackedBytes(u.fd) == 0 || u.isStuck(readClock().Add(-stallThreshold)))
 		})
 		return allStuck && stuckBytes() > 0
 	})

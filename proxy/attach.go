@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"time"
-
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/connect"
 )
@@ -21,7 +19,7 @@ func (l *loop) tryAttach(s *session) {
 		l.flush(s) // the label must not wait for a command, which may be incomplete or absent
 		return
 	}
-	if l.now.Before(backend.nextDialAt) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
+	if backend.dials.isActive(l.now) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
 		return
 	}
 	req := dialRequest{role: roleExclusive, session: s, backend: backend, view: backend.view, ctx: backend.ctx}
@@ -46,7 +44,7 @@ func (l *loop) tryAttach(s *session) {
 // backoff has expired, no priority reconnect is ahead of it, and it needs no auth probe.
 func (l *loop) mayAttach(s *session) bool {
 	backend := s.backend
-	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || l.now.Before(s.wait.notBefore) {
+	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || s.wait.retry.isActive(l.now) {
 		return false
 	}
 	return (backend.priority.isOver(l.now) || s.hasReconnectPriority()) && l.ensureAuthProbed(s)
@@ -74,7 +72,7 @@ func (l *loop) pinOrDialShared(s *session) bool {
 		s.setPin(command.PinLogin)
 		return true
 	}
-	if !l.now.Before(s.backend.nextDialAt) {
+	if !s.backend.dials.isActive(l.now) {
 		l.dialShared(s)
 	}
 	return false
@@ -270,7 +268,7 @@ func (l *loop) addMasterUpstream(req dialRequest, c *connect.Conn) *upstream {
 		l.onDialError(req, err)
 		return nil
 	}
-	backend.nextDialAt, backend.backoff, backend.lastDialError, backend.lastReplyAt = time.Time{}, 0, "", l.now
+	backend.dials, backend.lastDialError, backend.lastReplyAt = backoff{}, "", l.now
 	backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
 	return u
 }
@@ -285,11 +283,4 @@ func (l *loop) requestUpstream(s *session) {
 	}
 	l.setPhase(s, phaseWaiting)
 	l.tryAttach(s)
-}
-
-// backOff delays the next attempt of a session that the node refused. Other sessions are not
-// delayed, because the refusal may be specific to this client.
-func (l *loop) backOff(s *session) {
-	s.wait.notBefore = l.now.Add(min(minBackoff<<min(s.wait.attempts, 10), maxBackoff))
-	s.wait.attempts++
 }

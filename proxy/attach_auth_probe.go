@@ -29,11 +29,11 @@ type authProbe struct {
 	covered    []*session // the sessions that the probe in flight covers
 	upstream   *upstream  // the spare on which the probe was sent; nil if none
 	wasReset   bool       // the first reply has arrived
-	sentAt     time.Time
+	sentAt     instant
 
-	resetUnsupported bool      // the node does not support RESET, so each probe needs a new connection
-	resultAt         time.Time // when the last probe completed
-	loginRequired    bool      // result of the last probe
+	resetUnsupported bool    // the node does not support RESET, so each probe needs a new connection
+	resultAt         instant // when the last probe completed
+	loginRequired    bool    // result of the last probe
 }
 
 // cmdAuthProbe makes Redis treat the connection as new, then tests whether it requires a login.
@@ -73,7 +73,7 @@ func (l *loop) ensureAuthProbed(s *session) bool {
 // sendAuthProbe sends one probe for all waiting sessions, unless a probe is already in flight.
 func (l *loop) sendAuthProbe(backend *backend) {
 	probe := &backend.authProbe
-	if probe.dialing || probe.upstream != nil || len(probe.covered)+len(probe.waiters) == 0 || backend.view != backend.master.tracker.View() || !backend.view.Serving() || l.now.Before(backend.nextDialAt) {
+	if probe.dialing || probe.upstream != nil || len(probe.covered)+len(probe.waiters) == 0 || backend.view != backend.master.tracker.View() || !backend.view.Serving() || backend.dials.isActive(l.now) {
 		return
 	}
 	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // covered is not empty if the last probe was dropped
@@ -169,7 +169,7 @@ func (l *loop) checkAuthProbeStall(backend *backend) {
 	case probe.upstream == nil || l.now.Sub(probe.sentAt) < stallThreshold:
 	case backend.lastReplyAt.Sub(probe.sentAt) > stallThreshold: // the node replied on another connection
 		l.abortAuthProbe(backend)
-	case backend.master.tracker.VerifiedSince(backend.view, probe.sentAt):
+	case backend.master.tracker.VerifiedSince(backend.view, probe.sentAt.Time()):
 		l.pruneSpares(backend, true)
 		l.abortAuthProbe(backend)
 	default:

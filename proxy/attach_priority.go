@@ -11,7 +11,7 @@ import (
 // subscribers, and clients whose blocking command is resent. Without this head start they would
 // miss what other clients publish or write first. All loops share one priorityReconnect per View.
 type priorityReconnect struct {
-	startedAt time.Time
+	startedAt instant
 	total     atomic.Int32 // number of sessions added
 	remaining atomic.Int32 // sessions not yet attached, plus loops that have not added theirs yet
 }
@@ -25,7 +25,7 @@ const (
 )
 
 // isOver reports whether the other clients may be attached.
-func (pr *priorityReconnect) isOver(now time.Time) bool {
+func (pr *priorityReconnect) isOver(now instant) bool {
 	return pr.remaining.Load() == 0 || now.Sub(pr.startedAt) >= min(priorityWaitBase+time.Duration(pr.total.Load())*priorityWaitPerSession, maxPriorityWait)
 }
 

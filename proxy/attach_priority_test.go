@@ -52,7 +52,7 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 // Other clients wait longer the more priority clients there are, but never more than
 // maxPriorityWait.
 func TestPriorityReconnectWaitIsBounded(t *testing.T) {
-	start := time.Now()
+	start := readClock()
 	for clients, maxWait := range map[int]time.Duration{1: priorityWaitBase + priorityWaitPerSession, 150: priorityWaitBase + 150*priorityWaitPerSession, 100000: maxPriorityWait} {
 		reconnect := priorityReconnect{startedAt: start}
 		for range clients {

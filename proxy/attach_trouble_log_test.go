@@ -80,7 +80,7 @@ func TestAttachTroubleAffectingAllClients(t *testing.T) {
 func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 	var out bytes.Buffer
 	log := zerolog.New(&out)
-	l := &loop{now: time.Now()}
+	l := &loop{now: readClock()}
 	for range 10 {
 		l.rateLimited(logKeyStrayReply, log.Error()).Str("reply", describeReply([]byte("$6\r\nsecret\r\n"))).Msg("stray")
 		l.rateLimited(logKeyReplayFailed, log.Warn()).Msg("lost")

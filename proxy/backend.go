@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"sync/atomic"
-	"time"
 
 	"holdfast/sentinel"
 )
@@ -12,17 +11,16 @@ import (
 type backend struct {
 	master           *master
 	view             *sentinel.View
-	caughtUpAt       time.Time       // when the tracker had last processed all Sentinel events; see freshView
+	caughtUpAt       instant         // when the tracker had last processed all Sentinel events; see freshView
 	ctx              context.Context // cancelled when the View is superseded
 	cancel           context.CancelFunc
-	nextDialAt       time.Time          // earliest time for the next dial
-	backoff          time.Duration      // grows with each failed dial under this View
+	dials            backoff            // after failed dials under this View
 	lastDialError    string             // why the last dial failed
 	busyReply        string             // the node's BUSY reply, if a dial failed because of a running script
 	priority         *priorityReconnect // the sessions that reconnect first under this View
 	failoverNotice   *failoverNotice    // the last failover announced to clients, or nil
 	lastMaster       string             // address of the last serving master
-	masterChangedAt  time.Time          // when lastMaster last changed; zero if never
+	masterChangedAt  instant            // when lastMaster last changed; zero if never
 	masterChangedSeq uint64             // number of the View in which it did
 	counters         backendCounters    // statistics of this master's clients and commands
 	latency          latencyStats       // command latencies
@@ -34,8 +32,8 @@ type backend struct {
 	replID             uint64 // replication id of the serving master; 0 if unknown
 	authProbe          authProbe
 	revokedLogins      map[poolKey]*revokedLogin // logins that the node no longer accepts
-	lastReplyAt        time.Time                 // when the node last replied on any shared upstream
-	silenceReportedFor time.Time                 // the value of lastReplyAt when the node was last reported as silent
+	lastReplyAt        instant                   // when the node last replied on any shared upstream
+	silenceReportedFor instant                   // the value of lastReplyAt when the node was last reported as silent
 
 	ackTrackers []*ackTracker // one for each listener that waits for replicas or sets max_unreplicated
 

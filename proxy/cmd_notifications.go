@@ -187,7 +187,7 @@ var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []by
 // from it.
 func (l *loop) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
-	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || !s.closure.movingSentAt.IsZero() || s.pending.BlocksPipeline() || s.midReply():
+	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || s.closure.movingSentAt != 0 || s.pending.BlocksPipeline() || s.midReply():
 		return
 	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
 		return
@@ -203,10 +203,6 @@ func (l *loop) sendMovingPush(s *session, push []byte) {
 
 // mayBeReconnecting reports whether a client that received MOVING may be about to reconnect. sentAt
 // is when its last command was sent.
-func (c *closeState) mayBeReconnecting(sentAt, now time.Time) bool {
-	last := c.movingSentAt
-	if sentAt.After(last) {
-		last = sentAt
-	}
-	return now.Sub(c.movingSentAt) < movingGracePeriod && now.Sub(last) < drainQuietPeriod
+func (c *closeState) mayBeReconnecting(sentAt, now instant) bool {
+	return now.Sub(c.movingSentAt) < movingGracePeriod && now.Sub(max(c.movingSentAt, sentAt)) < drainQuietPeriod
 }

@@ -315,7 +315,7 @@ func TestGoRedisExtendsTimeoutWhenNotified(t *testing.T) {
 	eventually(t, "the command to be held for longer than the timeout", func() (waitedLongEnough bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			s := l.onlySession()
-			waitedLongEnough = s == nil || s.isHolding() && time.Since(s.wait.since) > timeout+500*time.Millisecond
+			waitedLongEnough = s == nil || s.isHolding() && time.Since(s.wait.since.Time()) > timeout+500*time.Millisecond
 		})
 		return waitedLongEnough
 	})

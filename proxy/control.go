@@ -110,7 +110,7 @@ func (l *loop) countInFlight(name string) (n int) {
 
 // hasCommandInFlight reports whether the node may still execute a command for the session. For a
 // tunnel this is unknown, and the result is false.
-func (s *session) hasCommandInFlight(now time.Time) bool {
+func (s *session) hasCommandInFlight(now instant) bool {
 	p := s.pending
 	if s.upstream == nil || p == nil || !p.CurrentFullySent() {
 		return false

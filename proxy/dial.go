@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"errors"
-	"time"
 
 	"holdfast/config"
 	"holdfast/node"
@@ -17,11 +16,6 @@ import (
 // maxConcurrentDials is how many upstreams one loop dials at a time. It keeps a new master from
 // being flooded with connections after a failover.
 const maxConcurrentDials = 64
-
-const (
-	minBackoff = 10 * time.Millisecond
-	maxBackoff = 500 * time.Millisecond
-)
 
 // dialRequest describes an upstream to open. It contains copies of what the dialing goroutine
 // needs, because only the loop may access the session.
@@ -171,7 +165,7 @@ func (l *loop) finishPriorityDial(req dialRequest) {
 }
 
 // onDialError handles a failed dial. The session goes back to waiting, or is closed if the error is
-// specific to it. backend.nextDialAt keeps other sessions from retrying immediately.
+// specific to it. backend.dials keeps other sessions from retrying immediately.
 func (l *loop) onDialError(req dialRequest, err error) {
 	req.backend.counters.add(statAttachFailed, 1)
 	var replayErr *connect.ReplayError
@@ -189,7 +183,7 @@ func (l *loop) onDialError(req dialRequest, err error) {
 		return
 	}
 	if req.session != nil && errors.Is(err, connect.ErrRequeueLater) {
-		req.session.wait.notBefore = l.now.Add(noReplicasRetryDelay)
+		req.session.wait.retry.delay(l.now, noReplicasRetryDelay)
 		return
 	}
 	var busy *connect.BusyError
@@ -214,14 +208,13 @@ func (l *loop) onDialError(req dialRequest, err error) {
 		return
 	}
 	req.backend.master.tracker.Doubt(req.view, reason)
-	req.backend.backoff = min(max(2*req.backend.backoff, minBackoff), maxBackoff)
-	req.backend.nextDialAt = l.now.Add(req.backend.backoff)
+	req.backend.dials.fail(l.now)
 }
 
 // rejectWaitersAsBusy sends the node's BUSY error to the waiting sessions. They would get the same
 // error on a direct connection.
 func (l *loop) rejectWaitersAsBusy(req dialRequest) {
-	req.backend.nextDialAt = l.now.Add(minBackoff)
+	req.backend.dials.delay(l.now, minBackoff)
 	waiters := []*session{req.session}
 	if req.pool != nil {
 		waiters, req.pool.waiters = req.pool.waiters, nil

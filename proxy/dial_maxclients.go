@@ -15,12 +15,12 @@ const slotReservationTime = time.Second
 // shared upstream, a slot is freed.
 func (l *loop) onNodeFull(req dialRequest) {
 	if req.session != nil {
-		req.session.wait.notBefore = l.now.Add(maxBackoff)
+		req.session.wait.retry.delay(l.now, maxBackoff)
 		return
 	}
 	backend := req.backend
-	backend.nextDialAt = l.now.Add(minBackoff)
-	backend.master.slotReservedUntil.Store(l.now.Add(slotReservationTime).UnixNano())
+	backend.dials.delay(l.now, minBackoff)
+	backend.master.slotReservedUntil.Store(int64(l.now.Add(slotReservationTime)))
 	if !l.freeNodeSlot(backend) {
 		for _, other := range l.proxy.loops {
 			other.post(func(l *loop) { l.freeNodeSlot(l.backends[backend.master.index]) })
@@ -64,6 +64,6 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 }
 
 // hasReservedSlot reports whether a freed slot is currently reserved for a shared upstream.
-func (m *master) hasReservedSlot(now time.Time) bool {
-	return now.UnixNano() < m.slotReservedUntil.Load()
+func (m *master) hasReservedSlot(now instant) bool {
+	return int64(now) < m.slotReservedUntil.Load()
 }

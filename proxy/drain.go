@@ -95,7 +95,7 @@ func (l *loop) shouldCloseWhenIdle(s *session) bool {
 
 // drain starts the second phase. Each session is closed as soon as it is idle, or at the deadline.
 func (l *loop) drain(deadline time.Time, movingPush []byte) {
-	l.draining, l.drainDeadline = true, deadline
+	l.draining, l.drainDeadline = true, instantOf(deadline)
 	for s := range l.allSessions() {
 		l.sendMovingPush(s, movingPush)
 		l.closeIfIdle(s)

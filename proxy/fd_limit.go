@@ -36,8 +36,8 @@ type fdAccounting struct {
 
 	dialing        atomic.Int64 // upstreams being dialed, which no loop owns yet
 	attached       atomic.Int64 // clients of dedicated and tunnel listeners that have an upstream
-	sparesClosedAt atomic.Int64 // when spares were last closed, in Unix nanoseconds
-	lastReturnedAt atomic.Int64 // when a client last released an exclusive upstream, in Unix nanoseconds
+	sparesClosedAt atomic.Int64 // when spares were last closed, as an instant
+	lastReturnedAt atomic.Int64 // when a client last released an exclusive upstream, as an instant
 }
 
 // init computes the reserve and the margin for a configuration.
@@ -230,15 +230,15 @@ func (pool *sharedPool) hasUsableUpstream() bool {
 }
 
 // closeSpares makes all loops close their spares, at most once per tick.
-func (f *fdAccounting) closeSpares(now time.Time) {
-	if last := f.sparesClosedAt.Load(); now.Sub(time.Unix(0, last)).Abs() < tickInterval || !f.sparesClosedAt.CompareAndSwap(last, now.UnixNano()) {
+func (f *fdAccounting) closeSpares(now instant) {
+	if last := f.sparesClosedAt.Load(); now.Sub(instant(last)).Abs() < tickInterval || !f.sparesClosedAt.CompareAndSwap(last, int64(now)) {
 		return
 	}
 	for _, l := range f.proxy.loops {
 		l.post(func(l *loop) {
 			for _, backend := range l.backends {
 				for _, u := range backend.spares.upstreams {
-					u.idleSince = time.Time{}
+					u.idleSince = 0
 				}
 				l.pruneSpares(backend, false)
 			}
@@ -258,12 +258,12 @@ func (l *loop) onFDExhausted(req dialRequest) {
 		if s.phase != phaseWaiting || s != req.session && s.wait.pool != req.pool {
 			continue
 		}
-		s.wait.notBefore = l.now.Add(fdRetryInterval)
+		s.wait.retry.delay(l.now, fdRetryInterval)
 		limit := fdWaitTimeout
-		if s.pin.reason != command.PinSubscribe && l.now.Sub(time.Unix(0, l.proxy.fds.lastReturnedAt.Load())) < fdWaitTimeout {
+		if s.pin.reason != command.PinSubscribe && l.now.Sub(instant(l.proxy.fds.lastReturnedAt.Load())) < fdWaitTimeout {
 			limit = fdBusyWaitTimeout
 		}
-		if l.now.Sub(s.wait.since) >= limit && l.now.Sub(req.view.Since) >= limit {
+		if l.now.Sub(s.wait.since) >= limit && l.now.Sub(instantOf(req.view.Since)) >= limit {
 			overdue = s
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"reflect"
 	"slices"
 	"testing"
-	"time"
 
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/tlsio"
@@ -22,7 +21,7 @@ func sentFields(s *session) []any {
 		&s.out.buf, &s.out.replyMode, &s.out.failoverNotified,
 		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,
 		&s.pin.reason, &s.pin.permanent, &s.pin.unknownState, &s.pin.remaining, &s.pin.remainingReason,
-		&s.wait.since, &s.wait.attempts,
+		&s.wait.since, &s.wait.retry.failures,
 		&s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
 		&s.clientRefs.lookup, &s.clientRefs.redirectID,
 		&s.stats.connectedAt, &s.stats.commands, &s.stats.bytesIn, &s.stats.bytesOut,
@@ -64,7 +63,7 @@ func droppedFields(s *session) []any {
 		&s.in.scanned, &s.in.scanner,
 		// Event loop bookkeeping.
 		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
-		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.notBefore, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
+		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.retry.until, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
 		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued,
 		// Only set while a reply is handled, or while the session closes.
 		&s.out.needsAck, &s.out.replyEffect, &s.closure.reason,
@@ -121,7 +120,7 @@ func TestFormatClassifiesEachSessionField(t *testing.T) {
 func TestFormatBlockingFieldsPreventHandover(t *testing.T) {
 	s := &session{}
 	names := sessionFieldNames(s)
-	canMove := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(time.Now()) }
+	canMove := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(readClock()) }
 	for field, set := range handoverBlockingFields(s) {
 		*s = session{listener: &listener{}}
 		if !canMove() {

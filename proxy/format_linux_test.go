@@ -103,7 +103,7 @@ func newFormatLoop(t *testing.T) *loop {
 	p, err := New(cfg, group, zerolog.Nop())
 	must(t, err)
 	l := p.loops[0]
-	l.now = time.Unix(1_800_000_000, 0)
+	l.now = readClock()
 	t.Cleanup(l.shutdown)
 	return l
 }

@@ -32,8 +32,8 @@ const (
 // isQuiescing reports whether the session is waiting to be handed over as soon as it has nothing in
 // flight. Its socket is not read in the meantime, so new input is left for the new process. A
 // session that needs more input to become quiescent is still read.
-func (s *session) isQuiescing(now time.Time) bool {
-	return !s.closure.quiesceStartedAt.IsZero() && !s.has(outHalfCommand|outAbort) && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
+func (s *session) isQuiescing(now instant) bool {
+	return s.closure.quiesceStartedAt != 0 && !s.has(outHalfCommand|outAbort) && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
 }
 
 // ListenerFiles returns a duplicate of each listening socket, by configured address. The caller
@@ -129,7 +129,7 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 				if (accepted == nil || !accepted[i]) && p.readopt(c, accepted != nil) == nil {
 					continue
 				}
-				result.Add(HandoverResult{1, time.Since(c.lastServedAt)})
+				result.Add(HandoverResult{1, readClock().Sub(c.lastServedAt)})
 				for _, fd := range c.Files {
 					sys.Close(fd)
 				}

@@ -37,7 +37,7 @@ func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit i
 		shadowed[id] = true
 	}
 	defer p.runOnAllLoops(func(l *loop) { l.cancelQuiescing() })
-	for lastProgressAt := time.Now(); ; {
+	for lastProgressAt := readClock(); ; {
 		remaining, before := 0, len(detached)
 		for _, l := range p.loops {
 			l.runSync(func(l *loop) {
@@ -46,9 +46,9 @@ func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit i
 			})
 		}
 		if len(detached) > before {
-			lastProgressAt = time.Now()
+			lastProgressAt = readClock()
 		}
-		if remaining == 0 || time.Since(lastProgressAt) >= quiesceTimeout {
+		if remaining == 0 || readClock().Sub(lastProgressAt) >= quiesceTimeout {
 			return detached
 		}
 		select {
@@ -90,8 +90,8 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 // cancelQuiescing resumes the quiescing sessions that were not detached.
 func (l *loop) cancelQuiescing() {
 	for s := range l.allSessions() {
-		if !s.closure.quiesceStartedAt.IsZero() {
-			s.closure.quiesceStartedAt = time.Time{}
+		if s.closure.quiesceStartedAt != 0 {
+			s.closure.quiesceStartedAt = 0
 			l.wake(s)
 		}
 	}
@@ -100,7 +100,7 @@ func (l *loop) cancelQuiescing() {
 // cannotMigrate reports whether the session cannot be resumed on another machine: it has state that
 // exists only in this process or on its upstream, it is blocked and cannot be unblocked, or it is
 // blocked in an XREAD with the id $, which would skip entries if it were resent.
-func (s *session) cannotMigrate(now time.Time) bool {
+func (s *session) cannotMigrate(now instant) bool {
 	u := s.upstream
 	if s.isBlocked(now) && (u.id == 0 || u.unblock == unblockRefused) {
 		return true
@@ -112,7 +112,7 @@ func (s *session) cannotMigrate(now time.Time) bool {
 
 // isBlocked reports whether the client is blocked on the master in a command such as BLPOP. It must
 // be unblocked before it can migrate, so that no element is lost; see unblockClients.
-func (s *session) isBlocked(now time.Time) bool {
+func (s *session) isBlocked(now instant) bool {
 	return s.isOnlyBlocking() && now.Sub(s.lastSend.at) > blockedThreshold
 }
 

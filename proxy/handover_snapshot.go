@@ -23,7 +23,7 @@ type Client struct {
 	Files []int  // descriptors of the client's socket and of its exclusive upstream, if any
 	Form  []byte // the encoded snapshot of the session
 
-	lastServedAt time.Time
+	lastServedAt instant
 }
 
 // viewOf returns current if it is serving and its master is p, and otherwise a placeholder View for
@@ -91,7 +91,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
 		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
-	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.attempts, s.pin.remaining, s.pin.remainingReason
+	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason
 	if s.isHolding() {
 		snap.Waited = int64(l.now.Sub(s.wait.since))
 	}
@@ -215,14 +215,16 @@ func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener
 		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: snap.State,
 		in:         clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
 		out:        clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
-		lastSend:   sendState{at: l.now.Add(-time.Duration(snap.SinceLastSend))},
 		pin:        pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
-		wait:       waitState{attempts: snap.Attempts},
+		wait:       waitState{retry: backoff{failures: snap.Attempts}},
 		auth:       authState{access: accessState(snap.Access)},
 		clientRefs: clientRefs{redirectID: snap.RedirectID},
 		stats:      sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
 		stopwatch:  stopwatch{answered: uint32(snap.Stats[1])},
 		readPos:    readPosition{Position: replication.Unknown},
+	}
+	if age := time.Duration(snap.SinceLastSend); age < time.Duration(clockOffset/2) { // otherwise it has sent nothing
+		s.lastSend.at = l.now.Add(-age)
 	}
 	if snap.NodeIDs != nil {
 		s.clientRefs.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}

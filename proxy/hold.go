@@ -11,7 +11,7 @@ import (
 // stays in the socket or in the session's backlog. It expires after hold.max_wait.
 
 // isHolding reports whether the session's hold timer runs.
-func (s *session) isHolding() bool { return !s.wait.since.IsZero() }
+func (s *session) isHolding() bool { return s.wait.since != 0 }
 
 // updateHold runs the hold timer for as long as the session has a held command.
 func (l *loop) updateHold(s *session, reason waitReason) {
@@ -27,7 +27,7 @@ func (l *loop) updateHold(s *session, reason waitReason) {
 }
 
 // startHold starts the hold timer, unless it is running, and counts the bytes that are held.
-func (l *loop) startHold(s *session, since time.Time) {
+func (l *loop) startHold(s *session, since instant) {
 	if !s.isHolding() {
 		s.wait.since = since
 		s.backend.master.waiting.Add(1)
@@ -44,7 +44,7 @@ func (l *loop) startHold(s *session, since time.Time) {
 // finishHold stops the hold timer. The hold is counted if it was caused by a View that was not
 // serving, and not merely by a missing connection.
 func (l *loop) finishHold(s *session) {
-	if v := s.backend.view; s.isHolding() && (!v.Serving() || v.Since.After(s.wait.since) || s.backend.master.inFailover.Load()) {
+	if v := s.backend.view; s.isHolding() && (!v.Serving() || instantOf(v.Since) > s.wait.since || s.backend.master.inFailover.Load()) {
 		s.backend.counters.holdDurations.Add(l.now.Sub(s.wait.since))
 		if s.upstream != nil && s.upstream.usable() && !s.in.abort.active() {
 			l.warnOfDuplicateWrites(s)
@@ -57,7 +57,7 @@ func (l *loop) finishHold(s *session) {
 func (l *loop) cancelHold(s *session) {
 	if s.isHolding() {
 		l.heldBytes -= s.wait.heldBytes
-		s.wait.since, s.wait.heldBytes = time.Time{}, 0
+		s.wait.since, s.wait.heldBytes = 0, 0
 		s.backend.master.waiting.Add(-1)
 	}
 }
@@ -109,7 +109,7 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 		}
 	}
 	s.in.abort.reply = reply
-	s.wait.attempts = 0 // they were made for the rejected commands
+	s.wait.retry.failures = 0 // they were made for the rejected commands
 	for e := range s.pending.All() {
 		switch {
 		case e.Kind == command.LocalReply:

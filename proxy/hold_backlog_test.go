@@ -135,7 +135,11 @@ func TestBacklogOverLimitIsRefused(t *testing.T) {
 
 // waitStart returns when the only client began to wait, or the zero time.
 func (env *testEnv) waitStart() (since time.Time) {
-	env.forEachSession(func(s *session) { since = s.wait.since })
+	env.forEachSession(func(s *session) {
+		if since = (time.Time{}); s.isHolding() {
+			since = s.wait.since.Time()
+		}
+	})
 	return since
 }
 
@@ -195,13 +199,13 @@ func TestWaitContinuesAfterLeavingOldMaster(t *testing.T) {
 	c.sendCommand("INCR", "k")
 	eventually(t, "the command to wait", func() bool { return !env.waitStart().IsZero() })
 	want := env.waitStart()
-	env.forEachSession(func(s *session) { s.wait.notBefore = time.Now().Add(time.Hour) }) // as if dials failed
+	env.forEachSession(func(s *session) { s.wait.retry.until = readClock().Add(time.Hour) }) // as if dials failed
 	env.switchMaster(two.Addr)
 	env.waitForViewApplied()
 	if got := env.waitStart(); !got.Equal(want) {
 		t.Errorf("the wait began at %v, want %v", got, want)
 	}
-	env.forEachSession(func(s *session) { s.wait.notBefore = time.Time{} })
+	env.forEachSession(func(s *session) { s.wait.retry.until = 0 })
 	c.expect(integer(1))
 }
 

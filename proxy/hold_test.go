@@ -195,7 +195,7 @@ func TestTickIsNotLost(t *testing.T) {
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 		l.resetTimer()
 		l.timer.Stop()
-		<-time.After(time.Until(l.nextTickAt))
+		<-time.After(time.Until(l.nextTickAt.Time()))
 		l.signal() // simulate the timer
 		l.dispatch(l.wakeFD, 0, sys.EventRead)
 	})

@@ -216,7 +216,7 @@ func (lis *listener) waitForFD(b fdBudget) bool {
 		if lis.fdShortageSince.IsZero() {
 			lis.fdShortageSince = now
 		}
-		if lis.proxy.fds.closeSpares(now); now.Sub(lis.fdShortageSince) >= fdWaitTimeout/2 {
+		if lis.proxy.fds.closeSpares(readClock()); now.Sub(lis.fdShortageSince) >= fdWaitTimeout/2 {
 			return false
 		}
 		time.Sleep(tickInterval / 4)

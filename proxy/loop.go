@@ -36,12 +36,12 @@ type loop struct {
 	slots    []fdSlot   // indexed by file descriptor
 	buf      []byte     // for one read
 	writeBuf []byte     // for one write to a shared upstream
-	now      time.Time  // when the current round began
+	now      instant    // when the current round began
 	backends []*backend // by master index
 
 	ready        []*session // woken sessions, to be advanced even without an event
 	timed        []*session // sessions that have a deadline, or recently had one
-	nextDeadline time.Time  // no session in timed has an earlier one
+	nextDeadline instant    // no session in timed has an earlier one
 	buffers      bufferPool
 
 	readQueue  []*upstream // may have more to read
@@ -65,11 +65,11 @@ type loop struct {
 	numSessions   int
 	numRelays     int
 	draining      bool
-	drainDeadline time.Time   // when the drain closes all remaining sessions
+	drainDeadline instant     // when the drain closes all remaining sessions
 	toUnblock     []*session  // blocked sessions that need a CLIENT UNBLOCK
 	unblocking    bool        // a batch of CLIENT UNBLOCK commands is in flight
 	timer         *time.Timer // wakes the loop for the next tick
-	nextTickAt    time.Time   // zero if the timer is not running
+	nextTickAt    instant     // zero if the timer is not running
 
 	usage   memoryUsage
 	traffic []*trafficCounters // by listener index
@@ -103,7 +103,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
 			usersWithoutTable: map[string]bool{}, priority: &priorityReconnect{}}
-		backend.recordMaster(backend.view, time.Time{})
+		backend.recordMaster(backend.view, 0)
 		backend.applyViewToReplicas()
 		l.backends = append(l.backends, backend)
 	}
@@ -143,7 +143,7 @@ func (l *loop) run() {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
 		}
 		l.resumeDeferred()
-		if !l.nextTickAt.IsZero() && !l.now.Before(l.nextTickAt) {
+		if l.nextTickAt != 0 && l.now >= l.nextTickAt {
 			l.tick()
 		}
 		l.sendAckRequests()
@@ -158,7 +158,7 @@ func (l *loop) run() {
 // handleEvents dispatches events, upstreams first, so that an upstream does not appear slow merely
 // because the loop read it late.
 func (l *loop) handleEvents(events []sys.Event) {
-	l.now = time.Now()
+	l.now = readClock()
 	for _, upstreamPass := range []bool{true, false} {
 		for i := range events {
 			if fd := int(events[i].Fd); (fd != l.wakeFD && l.slots[fd].upstream != nil) == upstreamPass {
@@ -190,7 +190,7 @@ func (l *loop) resumeDeferred() {
 func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 	if fd == l.wakeFD {
 		sys.ResetEventFD(l.wakeFD)
-		l.now = time.Now() // the timer may have fired since this round began, and fires only once
+		l.now = readClock() // the timer may have fired since this round began, and fires only once
 		l.runTasks()
 		return
 	}

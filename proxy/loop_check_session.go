@@ -121,7 +121,7 @@ func (l *loop) checkPoolKey(s *session) error {
 func (l *loop) checkWait(s *session) error {
 	probe := &s.backend.authProbe
 	reason, _ := l.blockedOn(s)
-	hasDeadline := s.wait.timed && !s.wait.until.IsZero()
+	hasDeadline := s.wait.timed && s.wait.until != 0
 	awaitsEvent := s.has(outAtMaster|outAtReplica|outHalfReply|bufferedOutput) || s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0
 	switch {
 	case occurrences(l.ready, s) != oneIf(s.wait.woken) || occurrences(l.timed, s) != oneIf(s.wait.timed):

@@ -14,8 +14,8 @@ const tickInterval = 20 * time.Millisecond
 
 // tick checks all timeouts.
 func (l *loop) tick() {
-	l.nextTickAt = time.Time{}
-	if l.draining && l.now.After(l.drainDeadline) {
+	l.nextTickAt = 0
+	if l.draining && l.now > l.drainDeadline {
 		l.closeAll()
 		return
 	}
@@ -57,7 +57,7 @@ func (l *loop) tickDelay() (delay time.Duration, ok bool) {
 // resetTimer moves the next tick forward if the loop's state requires that. It ends each round.
 func (l *loop) resetTimer() {
 	delay, ok := l.tickDelay()
-	if at := l.now.Add(delay); ok && (l.nextTickAt.IsZero() || at.Before(l.nextTickAt)) {
+	if at := l.now.Add(delay); ok && (l.nextTickAt == 0 || at < l.nextTickAt) {
 		l.nextTickAt = at
 		l.timer.Reset(delay)
 	}

@@ -95,7 +95,7 @@ func TestGoRedisReconnectsOnMoving(t *testing.T) {
 
 // After MOVING, a client may send more commands before it is closed, but only for a limited time.
 func TestGracePeriodAfterMoving(t *testing.T) {
-	notifiedAt := time.Now()
+	notifiedAt := readClock()
 	for _, c := range []struct {
 		elapsed, lastCommand time.Duration
 		want                 bool

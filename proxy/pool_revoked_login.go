@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"strconv"
-	"time"
 
 	"holdfast/proxy/command"
 )
@@ -14,9 +13,9 @@ import (
 
 // revokedLogin is a login that the node no longer accepts.
 type revokedLogin struct {
-	refusedAt time.Time // when a new connection was last refused
-	leased    int       // number of connections leased to sessions
-	waiter    *session  // the session that is waiting to lease a shared upstream
+	refusedAt instant  // when a new connection was last refused
+	leased    int      // number of connections leased to sessions
+	waiter    *session // the session that is waiting to lease a shared upstream
 }
 
 // onLoginRevoked records that the node has refused the session's login on a new connection, and

@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"slices"
-	"time"
 
 	"holdfast/proxy/command"
 )
@@ -68,7 +67,7 @@ func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 
 // pick returns an upstream for a session without pending commands, or nil if the session must wait
 // for one.
-func (pool *sharedPool) pick(now time.Time) *upstream {
+func (pool *sharedPool) pick(now instant) *upstream {
 	for _, u := range pool.upstreams {
 		if u.usable() && u.shared.leaseFor == nil && !u.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
 			return u
@@ -87,7 +86,7 @@ func (pool *sharedPool) pick(now time.Time) *upstream {
 // reuseThrottled lets pick choose upstreams again that are stalled only because a client is slow.
 // It is called when no other upstream can be opened. Reading resumes as soon as another session is
 // queued behind the slow client; see shouldThrottle.
-func (pool *sharedPool) reuseThrottled(now time.Time) {
+func (pool *sharedPool) reuseThrottled(now instant) {
 	for _, u := range pool.upstreams {
 		if u.throttled {
 			u.lastProgressAt = now
@@ -102,7 +101,7 @@ func (sh *sharedState) hasWaiter() bool {
 }
 
 // isFull reports whether no more upstreams may be created.
-func (pool *sharedPool) isFull(now time.Time, limit int) bool {
+func (pool *sharedPool) isFull(now instant, limit int) bool {
 	if pool.key.lane != laneScripts || len(pool.upstreams) < maxScriptUpstreams {
 		return len(pool.upstreams) >= limit
 	}

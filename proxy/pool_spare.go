@@ -102,7 +102,7 @@ func (l *loop) enqueueInternal(s *session, cmd []byte) {
 // releaseAsSpare turns an upstream that a session no longer needs into a spare.
 func (l *loop) releaseAsSpare(u *upstream, s *session) {
 	u.key, u.label = sessionKey(s), s.state.Label()
-	l.proxy.fds.lastReturnedAt.Store(l.now.UnixNano())
+	l.proxy.fds.lastReturnedAt.Store(int64(l.now))
 	l.putSpare(u)
 }
 

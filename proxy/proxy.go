@@ -22,7 +22,6 @@ import (
 // Proxy is the data path: the listeners, the event loops and their shared state.
 type Proxy struct {
 	log       zerolog.Logger
-	createdAt time.Time
 	masters   []*master
 	listeners []*listener
 	loops     []*loop
@@ -92,7 +91,7 @@ type master struct {
 	waiting    atomic.Int64 // clients waiting for an upstream
 	inFailover atomic.Bool  // set by watchViews from the end of a serving View until no client is waiting
 
-	slotReservedUntil atomic.Int64 // until this time (Unix nanoseconds), the next free slot on a node at maxclients is reserved for a shared upstream
+	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
 
 	mu           sync.Mutex // guards the fields below
 	trouble      attachTrouble
@@ -115,7 +114,6 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	p := &Proxy{
 		relayedClients:     relayedClientCounts{byPID: map[int]int{}},
 		log:                log,
-		createdAt:          time.Now(),
 		nodes:              group.Nodes(),
 		tlsLimits:          tlsio.NewLimits(),
 		hold:               cfg.Hold,
@@ -301,7 +299,7 @@ const (
 
 // rateLimited returns e if an event with this key may be logged now, and nil otherwise.
 func (l *loop) rateLimited(key logKey, e *zerolog.Event) *zerolog.Event {
-	return l.logLimit.Event(l.now, string(key), "", e)
+	return l.logLimit.Event(l.now.Time(), string(key), "", e)
 }
 
 // describeReply describes a reply for the log without revealing client data.

@@ -25,10 +25,10 @@ type replicaConn struct {
 	preferred    bool      // matches the listener's prefer list
 	upstream     *upstream // nil if not connected
 	dialing      bool
-	eligible     bool      // the replica may be read from
-	connectedAt  time.Time // when the connection was established
-	nextDialAt   time.Time // no dial before this time
-	backoffUntil time.Time // no batch before this time, because the replica refused one
+	eligible     bool    // the replica may be read from
+	connectedAt  instant // when the connection was established
+	dials        backoff
+	batches      backoff // after the replica has refused one
 
 	masterVersion node.Version // the master's version when the replica was dialed and checked
 
@@ -37,7 +37,7 @@ type replicaConn struct {
 	answered []*readBatch     // answered batches whose clients wait for the next offset result
 
 	replInfo        replication.Info // from the last reply to cmdOffsetQuery
-	replInfoAt      time.Time        // when that reply arrived
+	replInfoAt      instant          // when that reply arrived
 	lacksMasterData bool             // that reply showed that the replica does not have this master's data
 	lag             replication.Lag  // estimated replication lag
 	counters        *replicaReadCounters
@@ -78,21 +78,21 @@ func (r *replicaConn) isBetterThan(other *replicaConn) bool {
 }
 
 // isReady reports whether commands may be written.
-func (r *replicaConn) isReady(now time.Time) bool {
-	return r.upstream != nil && r.eligible && !r.lacksMasterData && !now.Before(r.backoffUntil) && (r.isIdle() || now.Sub(r.upstream.lastProgressAt) <= stallThreshold)
+func (r *replicaConn) isReady(now instant) bool {
+	return r.upstream != nil && r.eligible && !r.lacksMasterData && !r.batches.isActive(now) && (r.isIdle() || now.Sub(r.upstream.lastProgressAt) <= stallThreshold)
 }
 
 // isLikelyCaughtUp reports whether the replica has reached the client's read position or may have
 // by now. While there is no master, a replica is tried once, and again only after pollOffset has
 // shown that it has caught up.
-func (r *replicaConn) isLikelyCaughtUp(s *session, now time.Time) bool {
+func (r *replicaConn) isLikelyCaughtUp(s *session, now instant) bool {
 	if v := s.backend.view; !v.Serving() {
-		return r.replInfo.Covers(s.readPos.Position) && !r.replInfo.Syncing || r.replInfoAt.Before(v.Since) || r.replInfoAt.Before(time.Unix(0, s.readPos.observedAt))
+		return r.replInfo.Covers(s.readPos.Position) && !r.replInfo.Syncing || r.replInfoAt < instantOf(v.Since) || r.replInfoAt < s.readPos.observedAt
 	}
 	if r.replInfo.Syncing && now.Sub(r.upstream.lastProgressAt) < replicaRefreshInterval {
 		return false
 	}
-	return r.replInfo.Covers(s.readPos.Position) || now.UnixNano()-s.readPos.observedAt >= int64(r.lag)
+	return r.replInfo.Covers(s.readPos.Position) || now.Sub(s.readPos.observedAt) >= time.Duration(r.lag)
 }
 
 // queryOffset queues an offset query, unless the last entry in flight already is one.
@@ -226,7 +226,7 @@ func (l *loop) acceptReplicaReply(r *replicaConn, b *readBatch, reply []byte) bo
 	s, backend := b.session, b.session.backend
 	caughtUp := r.replInfo.Covers(s.readPos.Position)
 	if !caughtUp && !b.knownCaughtUp {
-		r.lag.Raise(time.Duration(l.now.UnixNano() - s.readPos.observedAt))
+		r.lag.Raise(l.now.Sub(s.readPos.observedAt))
 	}
 	if caughtUp && !r.replInfo.Syncing && (!backend.view.Serving() || r.replInfo.ID == backend.replID) {
 		return true
@@ -245,7 +245,7 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 	}
 	commandFailed := reply[0] == '-'
 	if command.ClassifyRefusal(reply) == command.RefusalNotMaster {
-		commandFailed, b.replica.backoffUntil = false, l.now.Add(maxBackoff)
+		commandFailed, b.replica.batches.until = false, l.now.Add(maxBackoff)
 		b.replica.eligible = b.replica.eligible && !b.replica.offsetDenied
 	}
 	if commandFailed && b.hasFcall {
@@ -301,7 +301,7 @@ func (l *loop) resumeAnswered(r *replicaConn, position replication.Position) {
 		if l.recycleBatch(b); s == nil {
 			continue
 		}
-		s.readPos = readPosition{Position: position, observedAt: l.now.UnixNano()}
+		s.readPos = readPosition{Position: position, observedAt: l.now}
 		l.sendSyntheticReplies(s)
 	}
 	r.answered = r.answered[:0]
@@ -334,7 +334,7 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	case toMaster:
 		s.readPos = readPosition{Position: replication.Unknown}
 	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than the client's previous position
-		s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now.UnixNano()}
+		s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now}
 	}
 	l.updateRetainedBytes(s)
 	if s.phase != phaseClosed && !s.backend.view.Serving() && b.answered == 0 {
@@ -368,14 +368,14 @@ func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 		}
 	}
 	r.upstream, r.replInfo, r.out = nil, replication.Info{}, r.out[:0]
-	r.replInfoAt, r.backoffUntil, r.lacksMasterData, r.offsetDenied = time.Time{}, time.Time{}, false, false
+	r.replInfoAt, r.batches.until, r.lacksMasterData, r.offsetDenied = 0, 0, false, false
 	l.closeUpstream(u)
 	if l.now.Sub(r.connectedAt) < maxBackoff {
-		r.nextDialAt = l.now.Add(maxBackoff)
+		r.dials.delay(l.now, maxBackoff)
 		return
 	}
 	for _, pool := range u.backend.replicaPools {
-		pool.refreshedAt = time.Time{} // Sentinel closes all connections of a node when it changes its role or master
+		pool.refreshedAt = 0 // Sentinel closes all connections of a node when it changes its role or master
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 
 // fcallCache remembers the functions that replicas have refused, so that they are not tried on
 // every call.
-type fcallCache struct{ refusedAt map[string]time.Time }
+type fcallCache struct{ refusedAt map[string]instant }
 
 const (
 	fcallRetryInterval = 10 * time.Second // how long a refusal is remembered
@@ -24,19 +24,19 @@ const (
 )
 
 // mayUseReplica reports whether cmd calls a function that a replica may execute.
-func (c *fcallCache) mayUseReplica(cmd []byte, now time.Time) bool {
+func (c *fcallCache) mayUseReplica(cmd []byte, now instant) bool {
 	name, function := resp.FirstTwo(cmd)
 	return command.Is(name, "fcall") && len(function) <= maxFunctionNameLen && now.Sub(c.refusedAt[string(function)]) >= fcallRetryInterval
 }
 
 // recordRefusal records that a replica has replied to cmd with an error.
-func (c *fcallCache) recordRefusal(cmd []byte, now time.Time) {
+func (c *fcallCache) recordRefusal(cmd []byte, now instant) {
 	name, function := resp.FirstTwo(cmd)
 	if !command.Is(name, "fcall") {
 		return
 	}
 	if c.refusedAt == nil || len(c.refusedAt) == maxFcallEntries {
-		c.refusedAt = map[string]time.Time{}
+		c.refusedAt = map[string]instant{}
 	}
 	c.refusedAt[string(function)] = now
 }

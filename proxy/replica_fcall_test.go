@@ -3,7 +3,6 @@ package proxy
 import (
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestFcallCacheSizeIsBounded checks that clients cannot grow the cache by calling many functions
@@ -12,8 +11,8 @@ func TestFcallCacheSizeIsBounded(t *testing.T) {
 	var c fcallCache
 	for n := range 5000 {
 		cmd := []byte(encodeCommand("FCALL " + strings.Repeat("f", n) + "x 0"))
-		if c.mayUseReplica(cmd, time.Now()) {
-			c.recordRefusal(cmd, time.Now())
+		if c.mayUseReplica(cmd, readClock()) {
+			c.recordRefusal(cmd, readClock())
 		}
 	}
 	size := 0

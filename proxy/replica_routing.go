@@ -24,7 +24,7 @@ import (
 // readPosition is the session state that decides whether a replica may serve a client.
 type readPosition struct {
 	replication.Position
-	observedAt  int64      // when the position was recorded, in Unix nanoseconds
+	observedAt  instant    // when the position was recorded
 	batch       *readBatch // the batch in flight to a replica, or nil
 	wantsOffset bool       // query the master for the position, so that the next read can use a replica
 }
@@ -39,8 +39,8 @@ type readBatch struct {
 	knownCaughtUp bool // the replica was known to have reached the client's read position
 	allFast       bool // the server's command table marks all the commands as fast
 
-	hasFcall  bool      // at least one command is FCALL
-	startedAt time.Time // when the client started waiting for the replies
+	hasFcall  bool    // at least one command is FCALL
+	startedAt instant // when the client started waiting for the replies
 }
 
 // unanswered returns the commands that have not been answered yet.
@@ -57,8 +57,8 @@ func (b *readBatch) unanswered() []byte {
 // replicaPool contains the replica connections shared by the clients with one key.
 type replicaPool struct {
 	conns       []*replicaConn
-	refreshedAt time.Time // when the eligible replicas were last determined
-	lastUsedAt  time.Time
+	refreshedAt instant // when the eligible replicas were last determined
+	lastUsedAt  instant
 }
 
 // replicaPoolKey is what must match for clients to share a replicaPool.
@@ -89,7 +89,7 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 	}
 	b := popOrNew(&l.freeBatches)
 	batch.session, batch.cmds, batch.knownCaughtUp = s, append(b.cmds[:0], buf[:end]...), r.replInfo.Covers(s.readPos.Position)
-	if batch.startedAt = s.wait.since; batch.startedAt.IsZero() {
+	if batch.startedAt = s.wait.since; batch.startedAt == 0 {
 		batch.startedAt = l.now
 	}
 	*b = batch
@@ -193,7 +193,7 @@ func (l *loop) replicaPoolFor(s *session) *replicaPool {
 // It only considers replicas that have probably reached the client's read position. Among equally
 // preferred ones, it picks one that is already being written to in this round, then the least
 // loaded. pool may be nil.
-func (pool *replicaPool) pick(s *session, now time.Time) (best *replicaConn) {
+func (pool *replicaPool) pick(s *session, now instant) (best *replicaConn) {
 	if pool == nil {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (l *loop) refreshReplicaPool(s *session, pool *replicaPool, k replicaPoolKe
 		}
 		r.lag.Decay()
 		l.pollOffset(r)
-		if r.eligible && r.upstream == nil && !r.dialing && !l.now.Before(r.nextDialAt) {
+		if r.eligible && r.upstream == nil && !r.dialing && !r.dials.isActive(l.now) {
 			l.dialReplica(s, r, k.poolKey)
 		}
 	}
@@ -306,7 +306,7 @@ func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
 		return
 	}
 	if s.pending == nil || s.pending.Empty() {
-		s.readPos.Position, s.readPos.observedAt = info.Position, l.now.UnixNano()
+		s.readPos.Position, s.readPos.observedAt = info.Position, l.now
 	}
 	if u.usable() && u.view == u.backend.view {
 		u.backend.replID = info.ID
@@ -324,7 +324,7 @@ func (backend *backend) applyViewToReplicas() {
 	if backend.view.Serving() {
 		backend.replID = replication.ParseID([]byte(backend.view.Stream))
 		for _, pool := range backend.replicaPools {
-			pool.refreshedAt = time.Time{}
+			pool.refreshedAt = 0
 		}
 	}
 }
@@ -349,7 +349,7 @@ func (l *loop) onReplicaDialed(req dialRequest, c *connect.Conn, err error) {
 		r.upstream, err = l.addUpstream(roleReplica, req.backend, req.view, c)
 	}
 	if err != nil {
-		r.nextDialAt = l.now.Add(maxBackoff)
+		r.dials.delay(l.now, maxBackoff)
 		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(err).Error()).
 			Msg("cannot read from a replica")
 		return

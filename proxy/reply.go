@@ -376,7 +376,7 @@ func (u *upstream) applyNullExec(e *inflight.Entry, typ byte) {
 // deliver the reply to the client.
 func (s *session) completeCommand() (deliver bool) {
 	s.pending.Pop()
-	s.wait.attempts = 0
+	s.wait.retry.failures = 0
 	s.backend.countAnswered(s, 1)
 	return s.consumeReplyMode()
 }

@@ -71,7 +71,7 @@ func (u *upstream) replyContradictsRole(e *inflight.Entry, frame []byte) bool {
 // role. If it cannot be resent, the client is closed when it leaves the upstream.
 func (l *loop) retryAfterRoleMismatch(u *upstream) {
 	s := u.session
-	if s.wait.attempts >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
+	if s.wait.retry.failures >= maxRefusals || !s.state.AllQueued(u.backend.master.isRepeatable) {
 		s.ensureState().MarkUnknown()
 	}
 	if !u.roleVerified && s.pending.Current().Kind == command.Hello {
@@ -80,7 +80,7 @@ func (l *loop) retryAfterRoleMismatch(u *upstream) {
 	u.setState(upstreamDraining)
 	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
 	u.backend.counters.add(statRoleDenied, 1)
-	l.backOff(s)
+	s.wait.retry.fail(l.now)
 	s.pending.MarkForRetry()
 }
 

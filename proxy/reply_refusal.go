@@ -44,19 +44,19 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		}
 		if s.state.InMulti() {
 			u.setState(upstreamDraining) // the node has aborted the transaction
-			l.backOff(s)
+			s.wait.retry.fail(l.now)
 		} else {
-			s.wait.notBefore = l.now.Add(noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
+			s.wait.retry.delay(l.now, noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
 		}
 		s.pending.MarkForRetry()
 		return true
 	}
-	if s.wait.attempts >= maxRefusals {
+	if s.wait.retry.failures >= maxRefusals {
 		return false
 	}
 	u.setState(upstreamDraining)
 	backend.master.tracker.Doubt(u.view, "replied "+firstLine(frame))
-	l.backOff(s)
+	s.wait.retry.fail(l.now)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
 		s.pending.MarkUnsent(s.pending.BytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
 	}
@@ -72,7 +72,7 @@ const noReplicasRetryDelay = 50 * time.Millisecond
 // has replied to every complete command that the session sent.
 func (l *loop) delayRetry(s *session) {
 	if !s.pending.CanRetryInPlace() {
-		s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
+		s.wait.retry.delay(l.now, noReplicasRetryDelay)
 		l.leaveUpstream(s)
 		return
 	}
@@ -82,5 +82,5 @@ func (l *loop) delayRetry(s *session) {
 		return
 	}
 	l.setPhase(s, phaseRetryWait)
-	s.wait.notBefore = l.now.Add(noReplicasRetryDelay)
+	s.wait.retry.delay(l.now, noReplicasRetryDelay)
 }

@@ -12,7 +12,7 @@ import (
 
 // encodeReply returns the text of a synthetic reply. Errors start with prefixes that client libraries
 // recognise.
-func (s *session) encodeReply(r inflight.Reply, now time.Time) []byte {
+func (s *session) encodeReply(r inflight.Reply, now instant) []byte {
 	switch r {
 	case inflight.ReplyUncertain:
 		return fmt.Appendf(nil, "-UNCERTAIN the connection to the %s was lost after this command was sent; it may or may not have been applied\r\n", s.backend.master.role)
@@ -57,7 +57,7 @@ func (s *session) encodeReply(r inflight.Reply, now time.Time) []byte {
 
 // holdExpiredError returns an error that says why there is no master and how long the command was
 // held.
-func holdExpiredError(s *session, now time.Time) []byte {
+func holdExpiredError(s *session, now instant) []byte {
 	missing, reason := string(s.backend.master.role), s.backend.master.tracker.Reason()
 	if v := s.backend.view; v.Serving() {
 		missing, reason = "connection to the "+missing, cmp.Or(s.backend.lastDialError, v.Master+" did not accept a connection in time")

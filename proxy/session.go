@@ -46,7 +46,7 @@ type session struct {
 
 // sendState records when and where a client's commands were last written.
 type sendState struct {
-	at                time.Time // time of the last write to a node; for a write-closed client, also of the last reply
+	at                instant   // time of the last write to a node; for a write-closed client, also of the last reply
 	writeUpstream     *upstream // upstream of the last write command, or nil; it may since have been closed or given to another session
 	multipleUpstreams bool      // earlier write commands went to the same server process over another connection
 }
@@ -57,14 +57,13 @@ type waitState struct {
 	reason    waitReason // as of the last advance
 	woken     bool       // in loop.ready
 	timed     bool       // in loop.timed
-	until     time.Time  // its deadline; zero if it has none
-	since     time.Time  // when the oldest held command started to wait; zero if none is held
+	until     instant    // its deadline; zero if it has none
+	since     instant    // when the oldest held command started to wait; zero if none is held
 	heldBytes int        // its share of loop.heldBytes
 
-	notBefore time.Time   // no new attempt before this time
-	dialSeq   uint32      // sequence number of its current dial request
-	attempts  int         // consecutive attempts that ended in a refusal or a lost connection; see backOff
-	pool      *sharedPool // the shared pool that lists it as a waiter
+	retry   backoff     // after refusals and lost connections; other sessions are not delayed, because the cause may be this client
+	dialSeq uint32      // sequence number of its current dial request
+	pool    *sharedPool // the shared pool that lists it as a waiter
 }
 
 // membership is a session's state as a member of a shared upstream.
@@ -105,11 +104,11 @@ type closeState struct {
 	closing          bool  // close once the output is flushed
 	reason           closeReason
 	drain            drainState
-	movingSentAt     time.Time // when the client was told to reconnect; see mayBeReconnecting
-	quiesceStartedAt time.Time // when the session started quiescing for a handover; see isQuiescing
-	handoverRefused  bool      // the new process has refused the session
-	shadowVersion    uint32    // the state version sent to another holdfast node for its shadow subscriber; see Subscribers
-	catchUpSent      bool      // the PING of ensureCaughtUp was sent since the last shadow snapshot
+	movingSentAt     instant // when the client was told to reconnect; see mayBeReconnecting
+	quiesceStartedAt instant // when the session started quiescing for a handover; see isQuiescing
+	handoverRefused  bool    // the new process has refused the session
+	shadowVersion    uint32  // the state version sent to another holdfast node for its shadow subscriber; see Subscribers
+	catchUpSent      bool    // the PING of ensureCaughtUp was sent since the last shadow snapshot
 }
 
 // phase is the state of a session with respect to its upstream:
@@ -131,7 +130,7 @@ const (
 	phaseWaiting              // needs an upstream, but the View is not serving or dials are backing off
 	phaseDialing              // its dial is queued or in progress
 	phaseAttached
-	phaseRetryWait // attached; refused commands are resent at wait.notBefore
+	phaseRetryWait // attached; refused commands are resent after wait.retry
 	phaseClosed
 )
 
@@ -151,7 +150,7 @@ func (l *loop) setPhase(s *session, p phase) {
 
 // openSession creates the session for a newly accepted client.
 func (l *loop) openSession(conn acceptedConn, lis *listener) {
-	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, proxiedPeer: conn.proxiedPeer, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: l.now.UnixNano()}}
+	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, proxiedPeer: conn.proxiedPeer, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: time.Now().UnixNano()}}
 	if !lis.shared {
 		s.pin.reason = command.PinMode
 	}

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"time"
-
 	"holdfast/proxy/internal/inflight"
 )
 
@@ -88,12 +86,12 @@ func (l *loop) onPeerClosed(s *session, reason waitReason) {
 }
 
 // setDeadline makes the first tick at or after until call onDeadline. until is zero for no deadline.
-func (l *loop) setDeadline(s *session, until time.Time) {
+func (l *loop) setDeadline(s *session, until instant) {
 	s.wait.until = until
-	if until.IsZero() {
+	if until == 0 {
 		return
 	}
-	if len(l.timed) == 0 || until.Before(l.nextDeadline) {
+	if len(l.timed) == 0 || until < l.nextDeadline {
 		l.nextDeadline = until
 	}
 	if !s.wait.timed {
@@ -110,7 +108,7 @@ func (l *loop) checkDeadlines() {
 		s.wait.timed = false
 		switch {
 		case s.phase == phaseClosed:
-		case s.wait.until.IsZero() || l.now.Before(s.wait.until):
+		case s.wait.until == 0 || l.now < s.wait.until:
 			l.setDeadline(s, s.wait.until)
 		default:
 			l.onDeadline(s)
@@ -134,7 +132,7 @@ func (l *loop) onDeadline(s *session) {
 	case s.phase == phaseWaiting: // the command that needed an upstream has expired
 		l.setPhase(s, phaseIdle)
 		s.tryUnpin()
-	case s.phase == phaseRetryWait && !l.now.Before(s.wait.notBefore):
+	case s.phase == phaseRetryWait && !s.wait.retry.isActive(l.now):
 		l.setPhase(s, phaseAttached)
 		l.flush(s)
 	}

@@ -1,7 +1,5 @@
 package proxy
 
-import "time"
-
 // waitReason is what keeps a session from handling more input.
 //
 // To add a reason, add a constant here and a case to blockedOn. The case returns when to look at the
@@ -32,38 +30,37 @@ func (r waitReason) holdsCommands() bool { return r >= waitMaster }
 //
 // until is zero if an event of the session's own ends the wait, such as input or a reply. It is
 // l.now to look again at every tick.
-func (l *loop) blockedOn(s *session) (reason waitReason, until time.Time) {
-	var noDeadline time.Time
+func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 	u, p := s.upstream, s.pending
 	switch {
 	case s.awaitsOnlyInput():
-		return waitInput, noDeadline
+		return waitInput, 0
 	case s.closure.closing || s.phase == phaseClosed:
-		return waitClient, noDeadline
+		return waitClient, 0
 	case s.readPos.batch != nil:
-		return waitReplica, noDeadline
+		return waitReplica, 0
 	case s.phase == phaseRetryWait:
 		return waitRetry, l.now
 	case u != nil && u.state == upstreamClosedByNode:
 		return waitCloseCause, l.now
 	case u != nil && u.state >= upstreamDraining && s.backend.view.Serving() && p.CurrentFullySent():
-		return waitReplies, noDeadline // it gets a new upstream after them
+		return waitReplies, 0 // it gets a new upstream after them
 	case l.needsUpstream(s) && s.backend.view.Serving():
 		return waitUpstream, l.now
 	case l.needsUpstream(s):
 		return waitMaster, l.now
 	case s.in.stalled || p.HasRetries():
-		return waitReplies, noDeadline
+		return waitReplies, 0
 	case len(s.out.buf) > l.proxy.maxClientOutput():
-		return waitClient, noDeadline
+		return waitClient, 0
 	case s.isQuiescing(l.now):
 		return waitHandover, s.closure.quiesceStartedAt.Add(quiesceTimeout)
 	case u != nil && u.writeBlocked && !s.in.abort.active():
 		return waitSocket, l.now
 	case p != nil && l.isWindowFull(s):
-		return waitReplies, noDeadline
+		return waitReplies, 0
 	}
-	return notBlocked, noDeadline
+	return notBlocked, 0
 }
 
 // awaitsOnlyInput reports whether the session has no input, and has an upstream if it needs one.

@@ -26,16 +26,16 @@ const (
 )
 
 // isStalled reports whether the next reply on a shared upstream has taken longer than stallThreshold.
-func (u *upstream) isStalled(now time.Time) bool { return u.isOverdue(now, stallThreshold) }
+func (u *upstream) isStalled(now instant) bool { return u.isOverdue(now, stallThreshold) }
 
-func (u *upstream) isOverdue(now time.Time, threshold time.Duration) bool {
+func (u *upstream) isOverdue(now instant, threshold time.Duration) bool {
 	return !u.shared.replyOrder.empty() && now.Sub(u.lastProgressAt) > threshold
 }
 
 // isStuck reports whether data written to a shared upstream is not reaching the node. A client that
 // reconnects through another holdfast may retry its write there and continue. The original write
 // must not arrive after that, when the network recovers.
-func (u *upstream) isStuck(now time.Time) bool {
+func (u *upstream) isStuck(now instant) bool {
 	return u.isShared() && u.isStalled(now) && sys.UnackedBytes(u.fd) > 0
 }
 
@@ -49,8 +49,8 @@ const reasonBlackholed = "the connection delivers no data, although the node res
 // isBlackholed reports whether this connection, silent since the given time, delivers no data
 // although new connections reach the node. This happens when a firewall restarts or this machine's
 // address changes.
-func (u *upstream) isBlackholed(since time.Time) bool {
-	return sys.Retransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second))
+func (u *upstream) isBlackholed(since instant) bool {
+	return sys.Retransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second).Time())
 }
 
 // isIdle reports whether no session uses the upstream.
@@ -59,7 +59,7 @@ func (sh *sharedState) isIdle() bool { return len(sh.members) == 0 && sh.replyOr
 // shouldAvoid reports whether a session without pending commands should choose another upstream.
 // That is the case if this one is stalled, or if it was only added because the pool's first
 // upstream was stalled and that one has recovered.
-func (u *upstream) shouldAvoid(now time.Time) bool {
+func (u *upstream) shouldAvoid(now instant) bool {
 	sh := u.shared
 	switch first := sh.pool.upstreams[0]; sh.pool.key.lane {
 	case laneDefault:
@@ -92,10 +92,7 @@ func (l *loop) checkExclusive(u *upstream) {
 	if u.session.pending == nil {
 		return
 	}
-	since := u.session.lastSend.at
-	if cutoff := l.now.Add(-2 * deliveryTimeout); cutoff.Before(since) {
-		since = cutoff // the client keeps sending
-	}
+	since := min(u.session.lastSend.at, l.now.Add(-2*deliveryTimeout)) // even if the client keeps sending
 	switch {
 	case l.now.Sub(u.lastReadAt) < deliveryTimeout:
 		l.watch(u)
@@ -155,7 +152,7 @@ const silenceThreshold = 100 * time.Millisecond
 // It asks once per period of silence.
 func (l *loop) probeIfSilent(u *upstream) {
 	backend := u.backend
-	if l.now.Sub(backend.lastReplyAt) < silenceThreshold || backend.silenceReportedFor.Equal(backend.lastReplyAt) {
+	if l.now.Sub(backend.lastReplyAt) < silenceThreshold || backend.silenceReportedFor == backend.lastReplyAt {
 		return
 	}
 	backend.silenceReportedFor = backend.lastReplyAt
@@ -172,7 +169,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 	if onlyThisConn && first.upstream == u && sh.pool.key.lane != laneScripts && u.backend.master.route(first.pending.CurrentCommand()).Pauses {
 		u.backend.writesPaused = true
 	}
-	if sh.reroutedAllAt.Equal(u.lastProgressAt) || !onlyThisConn && sh.reroutedOneAt.Equal(u.lastProgressAt) {
+	if sh.reroutedAllAt == u.lastProgressAt || !onlyThisConn && sh.reroutedOneAt == u.lastProgressAt {
 		return
 	}
 	if onlyThisConn {

@@ -3,7 +3,6 @@ package proxy
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"holdfast/internal/redistest"
 )
@@ -14,7 +13,7 @@ func (env *testEnv) awaitStalledUpstreams(n int) {
 	eventually(env.t, fmt.Sprint(n, " shared upstreams to be stalled"), func() bool {
 		stalled := 0
 		env.forEachSharedUpstream(func(u *upstream) {
-			if u.isStalled(time.Now()) {
+			if u.isStalled(readClock()) {
 				stalled++
 			}
 		})
@@ -123,7 +122,7 @@ func TestReadsContinueWhileWritesArePaused(t *testing.T) {
 				eventually(t, "every upstream with outstanding replies to be stalled", func() bool {
 					stalled := true
 					env.forEachSharedUpstream(func(u *upstream) {
-						stalled = stalled && (u.shared.replyOrder.empty() || u.isStalled(time.Now()))
+						stalled = stalled && (u.shared.replyOrder.empty() || u.isStalled(readClock()))
 					})
 					return stalled
 				})

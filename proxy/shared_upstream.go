@@ -2,7 +2,6 @@ package proxy
 
 import (
 	"slices"
-	"time"
 
 	"holdfast/config"
 	"holdfast/proxy/command"
@@ -21,8 +20,8 @@ type sharedState struct {
 	writers       []writerEntry // sessions with unsent commands, in order
 	orphanedBytes []byte        // the unwritten rest of a command whose session has left
 	slowClient    *session      // a session that is not reading its replies
-	reroutedOneAt time.Time     // lastProgressAt when a single session was last rerouted; see rerouteStalled
-	reroutedAllAt time.Time     // lastProgressAt when all eligible sessions were last rerouted
+	reroutedOneAt instant       // lastProgressAt when a single session was last rerouted; see rerouteStalled
+	reroutedAllAt instant       // lastProgressAt when all eligible sessions were last rerouted
 
 	repliedSinceCheck bool     // a reply has arrived since the last order check was sent
 	orderCheckOwner   *session // the session that carries the order check in flight, or nil
@@ -231,7 +230,7 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 // countFastPath counts the commands whose replies took the fast path.
 func (l *loop) countFastPath(u *upstream, in *replyBuffer) {
 	if in.numFast > 0 {
-		in.to.wait.attempts = 0
+		in.to.wait.retry.failures = 0
 		l.recordProgress(u)
 		u.backend.countAnswered(in.to, in.numFast)
 		in.numFast = 0
@@ -277,7 +276,8 @@ func (l *loop) onSharedLost(u *upstream, expected bool) {
 	first := u.shared.replyOrder.next()
 	u.forEachMember(func(s *session) {
 		if !expected && s.pending.AwaitsSharedReply() {
-			if l.backOff(s); s == first || s.wait.attempts > 1 {
+			s.wait.retry.fail(l.now)
+			if s == first || s.wait.retry.failures > 1 {
 				s.pin.pinTemporarily(command.PinRetry) // its command, or the size of its reply, may be what broke the connection
 			}
 		}

@@ -103,7 +103,7 @@ func (p *Proxy) Clients() []ClientStats {
 }
 
 // clientStats returns a snapshot of one client.
-func clientStats(s *session, now time.Time) ClientStats {
+func clientStats(s *session, now instant) ClientStats {
 	since := time.Unix(0, s.stats.connectedAt)
 	c := ClientStats{
 		ID: s.id, Address: s.endpoints().Peer.String(), Name: string(s.state.Name()), Library: string(s.state.Library()), User: sessionKey(s).user,
@@ -113,7 +113,8 @@ func clientStats(s *session, now time.Time) ClientStats {
 	if s.pin.reason != command.PinNone {
 		c.Pin = s.pin.reason.String()
 	}
-	if c.Idle = now.Sub(since).Seconds(); !s.lastSend.at.IsZero() {
+	c.Idle = time.Since(since).Seconds()
+	if s.lastSend.at != 0 {
 		c.Idle = now.Sub(s.lastSend.at).Seconds()
 	}
 	if s.isHolding() {

@@ -51,7 +51,7 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 			report = &FailoverReport{Number: v.Failover, At: v.Since, From: lastServing.Master, Reason: v.Reason}
 			m.inFailover.Store(true)
 		}
-		priority := &priorityReconnect{startedAt: time.Now()}
+		priority := &priorityReconnect{startedAt: readClock()}
 		priority.remaining.Store(int32(len(p.loops)))
 		for _, l := range p.loops {
 			l.post(func(l *loop) { l.onView(m.index, v, priority) })

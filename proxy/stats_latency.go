@@ -11,7 +11,7 @@ import (
 // client is therefore sampled, at no cost per command.
 
 // stopwatch times one command of a client. Idle clients have one too, so it is kept small: command
-// counts and microseconds (since Proxy.createdAt) are 32 bits wide. Overflow is harmless, because no
+// counts and microseconds are 32 bits wide. Overflow is harmless, because no
 // timed command takes an hour.
 type stopwatch struct {
 	answered  uint32 // number of answered commands, including errors from holdfast
@@ -23,8 +23,8 @@ type stopwatch struct {
 // latencyStats is the latency of the timed commands, in total and at the nodes.
 type latencyStats struct{ total, node durations.Counts }
 
-// nowMicros returns the time of the current round in microseconds since Proxy.createdAt.
-func (l *loop) nowMicros() uint32 { return uint32(l.now.Sub(l.proxy.createdAt).Microseconds()) }
+// nowMicros returns the time of the current round in microseconds.
+func (l *loop) nowMicros() uint32 { return uint32(l.now / instant(time.Microsecond)) }
 
 // startStopwatch starts the stopwatch unless it is running. It times the last accepted command or,
 // if nothing is pending, the next one.

@@ -58,10 +58,7 @@ func (p *Proxy) SlowCommands() []SlowCommand {
 func (l *loop) checkSlowReply(u *upstream) {
 	since := u.lastProgressAt
 	if u.isExclusive() {
-		since = u.lastReadAt
-		if u.session.lastSend.at.After(since) {
-			since = u.session.lastSend.at
-		}
+		since = max(u.lastReadAt, u.session.lastSend.at)
 	}
 	took := l.now.Sub(since)
 	if l.proxy.slowLog.threshold == 0 || took < l.proxy.slowLog.threshold {
@@ -77,7 +74,7 @@ func (l *loop) checkSlowReply(u *upstream) {
 	}
 	c := clientStats(s, l.now)
 	l.proxy.slowLog.add(SlowCommand{
-		At: l.now, Took: took.Seconds(), Command: c.Command, Bytes: len(cmd), Node: u.view.Master,
+		At: time.Now(), Took: took.Seconds(), Command: c.Command, Bytes: len(cmd), Node: u.view.Master,
 		Client: c.ID, Address: c.Address, Name: c.Name, Library: c.Library, User: c.User, Listener: c.Listener,
 	})
 }

@@ -34,9 +34,9 @@ type upstream struct {
 	streamMode  streamMode // how the rest of the current reply is handled
 
 	state          upstreamState
-	closedAt       time.Time     // when the node closed it; see upstreamClosedByNode
-	lastReadAt     time.Time     // when the node last sent anything
-	lastProgressAt time.Time     // roleShared and roleReplica: when the last reply arrived, or the first command was written after an idle period
+	closedAt       instant       // when the node closed it; see upstreamClosedByNode
+	lastReadAt     instant       // when the node last sent anything
+	lastProgressAt instant       // roleShared and roleReplica: when the last reply arrived, or the first command was written after an idle period
 	writeErr       syscall.Errno // why it can no longer be written to
 
 	writeBlocked   bool // the socket's send buffer is full
@@ -65,7 +65,7 @@ type upstream struct {
 
 	key       poolKey // this field and the following ones are set on spares
 	label     command.Label
-	idleSince time.Time
+	idleSince instant
 }
 
 // upstreamRole is what an upstream is used for. All roles share the code that opens, reads, writes and

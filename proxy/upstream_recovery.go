@@ -48,7 +48,7 @@ func (l *loop) onMasterConnLost(u *upstream, reason string) {
 		l.closeAfterFlush(s, closeNone)
 	default:
 		if !expected {
-			l.backOff(s)
+			s.wait.retry.fail(l.now)
 		}
 		l.leaveUpstream(s)
 	}
@@ -144,14 +144,14 @@ func (l *loop) rebuildPending(s *session) {
 	result := s.pending.Recover(rebuilt, inflight.Loss{
 		Evidence: inflight.Evidence{
 			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
-			Exhausted: s.wait.attempts > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
+			Exhausted: s.wait.retry.failures > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),
 		NamesClient: func(cmd []byte) bool { return s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0 },
 	})
 	s.backend.counters.add(statResent, result.Resent)
 	if result.GaveUp {
-		s.wait.attempts = 0
+		s.wait.retry.failures = 0
 	}
 	if result.StateLost {
 		s.ensureState().MarkUnknown()
@@ -194,7 +194,7 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 		return
 	}
 	u.setState(upstreamClosedByNode)
-	u.closedAt = time.Now()
+	u.closedAt = readClock()
 	l.closeOrReconnect(u)
 }
 
@@ -203,14 +203,15 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 func (l *loop) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
 	switch {
-	case tracker.VerifiedSince(u.view, u.closedAt):
+	case tracker.VerifiedSince(u.view, u.closedAt.Time()):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
 		tracker.Doubt(u.view, reasonClosedByNode)
 		l.wake(s)
 	default: // the master has changed or is not responding
-		if l.backOff(s); tracker.View() != u.view {
-			s.wait.notBefore = time.Time{} // no backoff is needed under a new View
+		s.wait.retry.fail(l.now)
+		if tracker.View() != u.view {
+			s.wait.retry.until = 0 // no backoff is needed under a new View
 		}
 		l.onUpstreamLost(u, reasonClosedByNode)
 	}

@@ -19,7 +19,7 @@ func (t *lateTracker) CatchUp()             { t.current = t.next }
 // TestSubmitCatchesUpWithinARound covers a loop that is descheduled between two writes of one
 // round, while a Sentinel starts a failover.
 func TestSubmitCatchesUpWithinARound(t *testing.T) {
-	roundStart := time.Now().Add(-time.Second)
+	roundStart := readClock().Add(-time.Second)
 	tracker := &lateTracker{current: &sentinel.View{Seq: 1}, next: &sentinel.View{Seq: 2}}
 	u := &upstream{fd: -1, view: tracker.current, backend: &backend{master: &master{tracker: tracker}, caughtUpAt: roundStart}}
 	l := &loop{now: roundStart}

@@ -19,9 +19,9 @@ const maxViewAge = 5 * time.Millisecond
 // Sentinels have sent, even if this process was starved of CPU. It reads the clock, because the loop
 // may have been descheduled since its round began.
 func (backend *backend) freshView() *sentinel.View {
-	if time.Since(backend.caughtUpAt) > maxViewAge {
+	if readClock().Sub(backend.caughtUpAt) > maxViewAge {
 		backend.master.tracker.CatchUp()
-		backend.caughtUpAt = time.Now()
+		backend.caughtUpAt = readClock()
 	}
 	return backend.master.tracker.View()
 }

@@ -21,7 +21,7 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	}
 	backend.cancel() // cancel the dials for the previous View
 	backend.ctx, backend.cancel = context.WithCancel(context.Background())
-	backend.view, backend.nextDialAt, backend.backoff, backend.lastDialError = v, time.Time{}, 0, ""
+	backend.view, backend.dials, backend.lastDialError = v, backoff{}, ""
 	backend.priority = priority
 	clear(backend.revokedLogins)
 	backend.recordMaster(v, l.now)
@@ -35,7 +35,7 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 }
 
 // recordMaster records a change of the serving master.
-func (backend *backend) recordMaster(v *sentinel.View, now time.Time) {
+func (backend *backend) recordMaster(v *sentinel.View, now instant) {
 	if !v.Serving() || v.Master == backend.lastMaster {
 		return
 	}
@@ -53,8 +53,8 @@ func (backend *backend) masterChangedAfter(v *sentinel.View) bool {
 }
 
 // masterChangedWithin reports whether the serving master changed less than window ago.
-func (backend *backend) masterChangedWithin(window time.Duration, now time.Time) bool {
-	return !backend.masterChangedAt.IsZero() && now.Sub(backend.masterChangedAt) < window
+func (backend *backend) masterChangedWithin(window time.Duration, now instant) bool {
+	return backend.masterChangedAt != 0 && now.Sub(backend.masterChangedAt) < window
 }
 
 // applyViewToShared applies a new View to the shared upstreams and closes the spares. It runs
@@ -91,7 +91,7 @@ func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prio
 		case s.phase == phaseWaiting || s.phase == phaseDialing:
 			l.setPhase(s, phaseWaiting) // its dial was for the previous View
 			if v.Master != old.Master {
-				s.wait.notBefore = time.Time{} // the backoff applied to the previous master
+				s.wait.retry.until = 0 // the backoff applied to the previous master
 			}
 			l.tryAttach(s)
 		}
