@@ -40,18 +40,37 @@ func (l *loop) runSync(fn func(*loop)) (ran bool) {
 // identifies the loop that has not. A loop that has drained and stopped counts as alive. Alive is
 // safe for concurrent use.
 func (p *Proxy) Alive(ctx context.Context) error {
+	_, err := p.sumOverLoops(ctx, func(*loop) int { return 0 })
+	return err
+}
+
+// sumOverLoops is like runOnAllLoops, but adds up the results, and gives up when ctx is done.
+func (p *Proxy) sumOverLoops(ctx context.Context, fn func(*loop) int) (sum int, err error) {
 	for i, l := range p.loops {
-		done := make(chan struct{})
-		if !l.post(func(*loop) { close(done) }) {
+		result := make(chan int, 1)
+		if !l.post(func(l *loop) { result <- fn(l) }) {
 			continue
 		}
 		select {
-		case <-done:
+		case n := <-result:
+			sum += n
 		case <-ctx.Done():
-			return fmt.Errorf("event loop %d of %d is not responding", i+1, len(p.loops))
+			return sum, fmt.Errorf("event loop %d of %d is not responding", i+1, len(p.loops))
 		}
 	}
-	return nil
+	return sum, nil
+}
+
+// poll calls done every interval until it returns true. It returns false if ctx is done first.
+func poll(ctx context.Context, interval time.Duration, done func() bool) bool {
+	for !done() {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(interval):
+		}
+	}
+	return true
 }
 
 // blockedThreshold is how long a blocking command must be in flight to count as blocked. A command
@@ -63,42 +82,22 @@ const blockedThreshold = 10 * time.Millisecond
 // ctx is done first, the error reports how many clients are still waiting for replies. WaitIdle is
 // safe for concurrent use.
 func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
-	ticker := time.NewTicker(time.Millisecond)
-	defer ticker.Stop()
-	for last := 0; ; {
-		inFlight, err := p.countInFlight(ctx, name)
-		switch {
-		case err != nil && last > 0: // ctx expired while counting; use the previous count
-			inFlight = last
-		case err != nil || inFlight == 0:
-			return err
+	last := 0
+	var err error
+	poll(ctx, time.Millisecond, func() bool {
+		var n int
+		if n, err = p.sumOverLoops(ctx, func(l *loop) int { return l.countInFlight(name) }); err == nil {
+			last = n
 		}
-		last = inFlight
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return fmt.Errorf("clients still waiting for replies: %d", inFlight)
-		}
+		return err != nil || n == 0
+	})
+	if last > 0 {
+		return fmt.Errorf("clients still waiting for replies: %d", last)
 	}
+	return err
 }
 
 // countInFlight counts the sessions of the named master that have a command in flight.
-func (p *Proxy) countInFlight(ctx context.Context, name string) (inFlight int, err error) {
-	for i, l := range p.loops {
-		result := make(chan int, 1)
-		if !l.post(func(l *loop) { result <- l.countInFlight(name) }) {
-			continue // a stopped loop has no sessions
-		}
-		select {
-		case n := <-result:
-			inFlight += n
-		case <-ctx.Done():
-			return inFlight, fmt.Errorf("event loop %d of %d is not responding", i+1, len(p.loops))
-		}
-	}
-	return inFlight, nil
-}
-
 func (l *loop) countInFlight(name string) (n int) {
 	for s := range l.allSessions() {
 		if s.backend.master.name == name && s.hasCommandInFlight(l.now) {

@@ -1,6 +1,9 @@
 package proxy
 
-import "time"
+import (
+	"context"
+	"time"
+)
 
 // A drain has two phases, so that the listeners close last. The first phase waits for the clients
 // that were busy when the drain began (the stragglers) and serves all others as usual, including
@@ -54,17 +57,16 @@ func (p *Proxy) drainBusyClients(deadline time.Time) {
 // awaitStragglers waits until no session delays the drain, and reports whether that happened before
 // the deadline.
 func (p *Proxy) awaitStragglers(deadline time.Time) bool {
-	for delay := time.Millisecond; ; delay = min(2*delay, tickInterval) {
+	ctx, cancel := context.WithDeadline(context.Background(), deadline)
+	defer cancel()
+	return poll(ctx, tickInterval/4, func() bool {
 		remaining := false
 		p.forEachSession(func(_ *loop, s *session) {
 			s.updateDrainState()
 			remaining = remaining || s.delaysDrain()
 		})
-		if !remaining || !time.Now().Before(deadline) {
-			return !remaining
-		}
-		time.Sleep(delay)
-	}
+		return !remaining
+	})
 }
 
 // forEachSession calls fn for each session, in the session's loop, one loop at a time.

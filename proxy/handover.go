@@ -87,19 +87,15 @@ func portOf(address string) string { return address[strings.LastIndexByte(addres
 // Ready waits until every loop has the current View, or ctx is done. A client adopted before that
 // would be treated as if a failover were in progress.
 func (p *Proxy) Ready(ctx context.Context) {
-	for _, l := range p.loops {
-		for current := false; !current && ctx.Err() == nil; {
-			current = true
-			l.runSync(func(l *loop) {
-				for _, backend := range l.backends {
-					current = current && backend.view == backend.master.tracker.View()
-				}
-			})
-			if !current {
-				time.Sleep(time.Millisecond)
+	poll(ctx, time.Millisecond, func() bool {
+		current := true
+		p.runOnAllLoops(func(l *loop) {
+			for _, backend := range l.backends {
+				current = current && backend.view == backend.master.tracker.View()
 			}
-		}
-	}
+		})
+		return current
+	})
 }
 
 // StopAccepting stops accepting new clients. Existing clients stay connected.
@@ -116,7 +112,10 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 		p.acceptors.Wait() // include clients accepted at the last moment
 	}
 	defer p.runOnAllLoops(func(l *loop) { l.cancelQuiescing() })
-	for ctx.Err() == nil {
+	poll(ctx, time.Millisecond, func() bool {
+		if ctx.Err() != nil {
+			return true
+		}
 		remaining := 0
 		for _, l := range p.loops {
 			var detached []Client
@@ -135,17 +134,11 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 				}
 			}
 			if accepted == nil {
-				return result
+				return true
 			}
 		}
-		if remaining == 0 {
-			return result
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Millisecond):
-		}
-	}
+		return remaining == 0
+	})
 	return result
 }
 

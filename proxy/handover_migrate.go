@@ -37,26 +37,19 @@ func (p *Proxy) DetachClientsAt(ctx context.Context, addrs []netip.Addr, limit i
 		shadowed[id] = true
 	}
 	defer p.runOnAllLoops(func(l *loop) { l.cancelQuiescing() })
-	for lastProgressAt := readClock(); ; {
-		remaining, before := 0, len(detached)
-		for _, l := range p.loops {
-			l.runSync(func(l *loop) {
-				batch, movable := l.detachForMigration(addrs, limit-len(detached), shadowed)
-				detached, remaining = append(detached, batch...), remaining+movable
-			})
-		}
-		if len(detached) > before {
-			lastProgressAt = readClock()
-		}
-		if remaining == 0 || readClock().Sub(lastProgressAt) >= quiesceTimeout {
-			return detached
-		}
-		select {
-		case <-ctx.Done():
-			return detached
-		case <-time.After(time.Millisecond):
-		}
-	}
+	lastProgressAt := readClock()
+	poll(ctx, time.Millisecond, func() bool {
+		remaining := 0
+		p.runOnAllLoops(func(l *loop) {
+			batch, movable := l.detachForMigration(addrs, limit-len(detached), shadowed)
+			detached, remaining = append(detached, batch...), remaining+movable
+			if len(batch) > 0 {
+				lastProgressAt = readClock()
+			}
+		})
+		return remaining == 0 || readClock().Sub(lastProgressAt) >= quiesceTimeout
+	})
+	return detached
 }
 
 // detachForMigration detaches the sessions that can migrate now and starts quiescing others.

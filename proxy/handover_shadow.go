@@ -81,9 +81,7 @@ func (p *Proxy) StartShadowSubscribers(ctx context.Context, snapshots [][]byte) 
 	for _, snapshot := range snapshots {
 		_ = ss.add(snapshot) // a client without a shadow subscriber does not migrate
 	}
-	for len(ss.Ready()) < len(ss.byID) && ctx.Err() == nil {
-		time.Sleep(time.Millisecond)
-	}
+	poll(ctx, time.Millisecond, func() bool { return len(ss.Ready()) == len(ss.byID) })
 	return ss
 }
 

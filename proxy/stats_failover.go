@@ -85,21 +85,10 @@ func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.Vie
 	for range 2 { // the second round reads what clients sent before the first
 		p.runOnAllLoops(func(*loop) {})
 	}
-	ticker := time.NewTicker(time.Millisecond)
-	defer ticker.Stop()
-	for deadline := time.Now().Add(failoverReportTimeout); time.Now().Before(deadline); {
-		select {
-		case <-ticker.C:
-			if m.waiting.Load() == 0 {
-				return true
-			}
-		case <-v.Superseded():
-			return false
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return true
+	deadline := time.Now().Add(failoverReportTimeout)
+	return poll(ctx, time.Millisecond, func() bool {
+		return m.waiting.Load() == 0 || m.tracker.View() != v || time.Now().After(deadline)
+	}) && m.tracker.View() == v
 }
 
 // recordFailover completes a FailoverReport, stores it and logs it.
