@@ -135,13 +135,12 @@ func (l *loop) completeAuthProbe(u *upstream, loginRequired bool) {
 	l.sendAuthProbe(backend) // for sessions that connected in the meantime
 }
 
-// setLoginRequired records whether the node requires a login. If it does, Redis' limits for
-// unauthenticated clients apply.
+// setLoginRequired records whether the node requires a login.
 func (s *session) setLoginRequired(loginRequired bool) {
-	if s.auth.access = accessOpen; loginRequired {
+	s.auth.access = accessOpen
+	if loginRequired {
 		s.auth.access = accessNeedsLogin
 	}
-	s.in.scanner.Unauthenticated(loginRequired || !s.auth.authenticated)
 }
 
 // resumeAfterAuthProbe applies the probe's result to a session and resumes it.

@@ -1,12 +1,16 @@
 package proxy
 
-import "holdfast/proxy/internal/inflight"
+import (
+	"holdfast/proxy/internal/inflight"
+	"holdfast/resp"
+)
 
 // bufferPool recycles buffers, so that an idle client retains none and a busy client causes no
 // allocations. Each loop has its own pool, so no lock is needed.
 type bufferPool struct {
 	pending     []*inflight.Queue
 	unconfirmed []*unconfirmedReplies
+	scanners    []*resp.Request
 	bytes       [][]byte
 }
 
@@ -44,6 +48,13 @@ func (bp *bufferPool) putUnconfirmed(q *unconfirmedReplies) {
 	}
 	*q = unconfirmedReplies{buf: q.buf[:0], writes: q.writes[:0]}
 	bp.unconfirmed = append(bp.unconfirmed, q)
+}
+
+func (bp *bufferPool) putScanner(r *resp.Request) {
+	if len(bp.scanners) < maxPooledBuffers {
+		*r = resp.Request{}
+		bp.scanners = append(bp.scanners, r)
+	}
 }
 
 // appendTo appends p to b. If b is nil and p is small, it starts with a pooled buffer.

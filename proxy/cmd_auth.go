@@ -161,8 +161,11 @@ func (s *session) authenticate(user, pass []byte) bool {
 }
 
 // setAuthenticated records whether the client has sent the listener's password, if one is set.
-// Until it has, Redis' limits for unauthenticated clients apply.
 func (s *session) setAuthenticated(authenticated bool) {
 	s.auth.authenticated, s.auth.passwordExempt = authenticated, false
-	s.in.scanner.Unauthenticated(!authenticated)
+}
+
+// isUnauthenticated reports whether Redis' limits for unauthenticated clients apply.
+func (s *session) isUnauthenticated() bool {
+	return !s.auth.authenticated || s.auth.access == accessNeedsLogin && s.isAnonymous()
 }

@@ -106,13 +106,13 @@ func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) 
 	case "info", "list":
 		return l.rewriteClientList(s, frame)
 	case "tracking":
-		s.clientRefs.redirectID = s.clientRefs.lookup.referencedClient(args)
+		s.editExtras().redirectID = s.extras().lookup.referencedClient(args)
 	case "getredir":
-		if n > 0 && s.clientRefs.redirectID != 0 {
-			return fmt.Appendf(nil, ":%d\r\n", s.clientRefs.redirectID)
+		if n > 0 && s.extras().redirectID != 0 {
+			return fmt.Appendf(nil, ":%d\r\n", s.extras().redirectID)
 		}
 	case "trackinginfo":
-		if oldValue, rewritten := command.ReplaceMapInt(frame, "redirect", s.clientRefs.redirectID); oldValue > 0 && s.clientRefs.redirectID != 0 {
+		if oldValue, rewritten := command.ReplaceMapInt(frame, "redirect", s.extras().redirectID); oldValue > 0 && s.extras().redirectID != 0 {
 			return rewritten
 		}
 	case "kill":
@@ -145,7 +145,7 @@ func (l *loop) rewriteClientList(s *session, frame []byte) []byte {
 		return nil
 	}
 	pairs := []string{fmt.Sprintf("id=%d addr=", s.upstream.id), fmt.Sprintf("id=%d addr=", s.id)}
-	for id, nodeID := range s.clientRefs.lookup.results() {
+	for id, nodeID := range s.extras().lookup.results() {
 		pairs = append(pairs, fmt.Sprintf("id=%d addr=", nodeID), fmt.Sprintf("id=%d addr=", id))
 	}
 	list := strings.NewReplacer(pairs...).Replace(string(text))

@@ -108,14 +108,14 @@ func (l *loop) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf
 	if len(ids) == 0 {
 		return frame, false
 	}
-	if s.pending == nil && (s.clientRefs.lookup == nil || s.clientRefs.lookup.used) {
+	if s.pending == nil && (s.extras().lookup == nil || s.extras().lookup.used) {
 		l.startClientLookup(s, ids, needsExclusive)
 	}
-	if s.pending != nil || s.clientRefs.lookup.pendingLoops > 0 {
+	if s.pending != nil || s.extras().lookup.pendingLoops > 0 {
 		s.in.stall()
 		return nil, false
 	}
-	s.clientRefs.lookup.used = true
+	s.extras().lookup.used = true
 	isKill := command.Is(args[1], "kill")
 	if killsSelf = isKill && slices.Contains(ids, s.id); isKill && !needsExclusive {
 		return frame, killsSelf
@@ -123,8 +123,8 @@ func (l *loop) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf
 	words := make([]string, len(args))
 	for i, a := range args {
 		words[i] = string(a)
-		if n, err := strconv.ParseUint(words[i], 10, 64); err == nil && s.clientRefs.lookup.nodeIDs[n] != 0 {
-			words[i] = strconv.FormatUint(s.clientRefs.lookup.nodeIDs[n], 10)
+		if n, err := strconv.ParseUint(words[i], 10, 64); err == nil && s.extras().lookup.nodeIDs[n] != 0 {
+			words[i] = strconv.FormatUint(s.extras().lookup.nodeIDs[n], 10)
 		}
 	}
 	return command.Encode(words...), killsSelf
@@ -137,16 +137,16 @@ const maxLookupRetries = 100
 func (l *loop) startClientLookup(s *session, ids []uint64, needsExclusive bool) {
 	lookup := &clientLookup{ids: ids, nodeIDs: map[uint64]uint64{}}
 	if s.state.InMulti() {
-		maps.Copy(lookup.nodeIDs, s.clientRefs.lookup.results()) // the reply to EXEC covers several commands
+		maps.Copy(lookup.nodeIDs, s.extras().lookup.results()) // the reply to EXEC covers several commands
 	}
-	s.clientRefs.lookup = lookup
+	s.editExtras().lookup = lookup
 	for _, other := range l.proxy.loops {
 		report := func(found map[uint64]uint64) {
 			l.post(func(l *loop) {
 				for id, nodeID := range found {
 					lookup.nodeIDs[id] = nodeID
 				}
-				if lookup.pendingLoops--; lookup.pendingLoops == 0 && s.clientRefs.lookup == lookup && s.phase != phaseClosed {
+				if lookup.pendingLoops--; lookup.pendingLoops == 0 && s.extras().lookup == lookup && s.phase != phaseClosed {
 					s.in.stalled = false
 					l.wake(s)
 				}
@@ -197,7 +197,7 @@ func (l *loop) killByIDs(s *session, args [][]byte) (killed int64) {
 	}
 	ids, _ := parseClientIDs(args)
 	for _, id := range ids {
-		switch _, found := s.clientRefs.lookup.results()[id]; {
+		switch _, found := s.extras().lookup.results()[id]; {
 		case !found || id == s.id && !includeSelf:
 			continue
 		case id == s.id:

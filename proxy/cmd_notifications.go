@@ -187,7 +187,7 @@ var movingAwareLibraries = [][]byte{[]byte("go-redis"), []byte("redis-py"), []by
 // from it.
 func (l *loop) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
-	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || s.closure.movingSentAt != 0 || s.pending.BlocksPipeline() || s.midReply():
+	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || s.extras().movingSentAt != 0 || s.pending.BlocksPipeline() || s.midReply():
 		return
 	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
 		return
@@ -197,12 +197,12 @@ func (l *loop) sendMovingPush(s *session, push []byte) {
 		return // go-redis would apply its 10 s timeout to the next connection, where commands are held too
 	}
 	if l.send(s, push) {
-		s.closure.movingSentAt = l.now
+		s.editExtras().movingSentAt = l.now
 	}
 }
 
 // mayBeReconnecting reports whether a client that received MOVING may be about to reconnect. sentAt
 // is when its last command was sent.
-func (c *closeState) mayBeReconnecting(sentAt, now instant) bool {
+func (c extraState) mayBeReconnecting(sentAt, now instant) bool {
 	return now.Sub(c.movingSentAt) < movingGracePeriod && now.Sub(max(c.movingSentAt, sentAt)) < drainQuietPeriod
 }

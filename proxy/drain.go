@@ -111,7 +111,7 @@ func (l *loop) drain(deadline time.Time, movingPush []byte) {
 // popped is still delivered.
 func (l *loop) closeIfIdle(s *session) (closed bool) {
 	switch {
-	case s.isIdle() && !s.closure.mayBeReconnecting(s.lastSend.at, l.now):
+	case s.isIdle() && !s.extras().mayBeReconnecting(s.lastSend.at, l.now):
 		l.closeAfterFlush(s, closeDrained)
 		return true
 	case s.isOnlyBlocking():

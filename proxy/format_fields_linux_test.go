@@ -16,14 +16,14 @@ import (
 // again.
 func sentFields(s *session) []any {
 	return []any{
-		&s.listener, &s.backend, &s.id, &s.fd, &s.relayedBy, &s.proxiedPeer, &s.state, &s.pending, &s.upstream,
-		&s.in.buf, &s.in.backlog.chunks, &s.in.lastBlockingSeq, &s.in.stalled,
+		&s.listener, &s.backend, &s.id, &s.fd, &s.editExtras().relayedBy, &s.editExtras().proxiedPeer, &s.state, &s.pending, &s.upstream,
+		&s.in.buf, &s.in.lastBlockingSeq, &s.in.stalled,
 		&s.out.buf, &s.out.replyMode, &s.out.failoverNotified,
 		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,
 		&s.pin.reason, &s.pin.permanent, &s.pin.unknownState, &s.pin.remaining, &s.pin.remainingReason,
 		&s.wait.since, &s.wait.retry.failures,
 		&s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
-		&s.clientRefs.lookup, &s.clientRefs.redirectID,
+		&s.editExtras().lookup, &s.editExtras().redirectID,
 		&s.stats.connectedAt, &s.stats.commands, &s.stats.bytesIn, &s.stats.bytesOut,
 	}
 }
@@ -34,25 +34,25 @@ func sentFields(s *session) []any {
 func handoverBlockingFields(s *session) map[any]func() {
 	abortPipeline := func() { s.in.abort.reply = inflight.ReplyHoldExpired }
 	return map[any]func(){
-		&s.tls:                     func() { s.tls = &tlsio.Conn{} }, // prevents migration; in a reload the old process relays the connection
-		&s.phase:                   func() { s.phase = phaseRetryWait },
-		&s.in.partial:              func() { s.in.partial = partialStreamed },
-		&s.in.abort.reply:          abortPipeline,
-		&s.in.abort.stateLost:      abortPipeline, // only set together with abort.reply
-		&s.in.abort.silent:         abortPipeline, // likewise
-		&s.in.abort.multi:          func() { s.in.abort.multi = multiWithCommands },
-		&s.in.backlog.size:         func() { s.in.backlog.size = maxHandoverBacklog + 1 },
-		&s.in.peerClosed:           func() { s.in.peerClosed = true },
-		&s.in.eof:                  func() { s.in.eof = true },
-		&s.out.unconfirmed:         func() { s.out.unconfirmed = &unconfirmedReplies{} },
-		&s.out.writeClosed:         func() { s.out.writeClosed = true },
-		&s.out.notificationPending: func() { s.out.notificationPending = true },
-		&s.membership.targetKey:    func() { s.membership.targetKey = &poolKey{} },
-		&s.auth.needsRoleCheck:     func() { s.auth.needsRoleCheck = true },
-		&s.readPos.batch:           func() { s.readPos.batch = &readBatch{} },
-		&s.closure.protocolErr:     func() { s.closure.protocolErr = errors.New("protocol error") },
-		&s.closure.closing:         func() { s.closure.closing = true },
-		&s.closure.handoverRefused: func() { s.closure.handoverRefused = true },
+		&s.tls:                          func() { s.tls = &tlsio.Conn{} }, // prevents migration; in a reload the old process relays the connection
+		&s.phase:                        func() { s.phase = phaseRetryWait },
+		&s.in.partial:                   func() { s.in.partial = partialStreamed },
+		&s.in.abort.reply:               abortPipeline,
+		&s.in.abort.stateLost:           abortPipeline, // only set together with abort.reply
+		&s.in.abort.silent:              abortPipeline, // likewise
+		&s.in.abort.multi:               func() { s.in.abort.multi = multiWithCommands },
+		&s.in.backlog:                   func() { s.in.backlog = &backlog{size: maxHandoverBacklog + 1} }, // a smaller one is sent
+		&s.in.peerClosed:                func() { s.in.peerClosed = true },
+		&s.in.eof:                       func() { s.in.eof = true },
+		&s.out.unconfirmed:              func() { s.out.unconfirmed = &unconfirmedReplies{} },
+		&s.out.writeClosed:              func() { s.out.writeClosed = true },
+		&s.out.notificationPending:      func() { s.out.notificationPending = true },
+		&s.membership.targetKey:         func() { s.membership.targetKey = &poolKey{} },
+		&s.auth.needsRoleCheck:          func() { s.auth.needsRoleCheck = true },
+		&s.readPos.batch:                func() { s.readPos.batch = &readBatch{} },
+		&s.editExtras().protocolErr:     func() { s.editExtras().protocolErr = errors.New("protocol error") },
+		&s.closure.closing:              func() { s.closure.closing = true },
+		&s.editExtras().handoverRefused: func() { s.editExtras().handoverRefused = true },
 	}
 }
 
@@ -62,13 +62,13 @@ func droppedFields(s *session) []any {
 		// The receiver scans the input again.
 		&s.in.scanned, &s.in.scanner,
 		// Event loop bookkeeping.
-		&s.in.retainedBytes, &s.in.backlog.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
+		&s.in.retainedBytes, &s.in.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
 		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.retry.until, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
 		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued,
 		// Only set while a reply is handled, or while the session closes.
 		&s.out.needsAck, &s.out.replyEffect, &s.closure.reason,
 		// Drain and handover state of the old process.
-		&s.closure.drain, &s.closure.movingSentAt, &s.closure.quiesceStartedAt, &s.closure.shadowVersion, &s.closure.catchUpSent,
+		&s.closure.drain, &s.editExtras().movingSentAt, &s.editExtras().quiesceStartedAt, &s.editExtras().shadowVersion, &s.editExtras().catchUpSent,
 		// The receiver queries the master's offset before the next replica read.
 		&s.readPos.Position, &s.readPos.observedAt, &s.readPos.wantsOffset,
 		// One latency sample is lost.
@@ -92,6 +92,8 @@ func sessionFieldNames(s *session) map[any]string {
 		}
 	}
 	walk(top.Type().Name(), top)
+	delete(names, &s.extra)
+	walk("extra", reflect.ValueOf(s.editExtras()).Elem())
 	return names
 }
 
@@ -122,7 +124,7 @@ func TestFormatBlockingFieldsPreventHandover(t *testing.T) {
 	names := sessionFieldNames(s)
 	canMove := func() bool { return !s.cannotHandOver() && s.isQuiescent() && !s.cannotMigrate(readClock()) }
 	for field, set := range handoverBlockingFields(s) {
-		*s = session{listener: &listener{}}
+		*s, *s.extra = session{listener: &listener{}, extra: s.extra}, extraState{}
 		if !canMove() {
 			t.Fatal("a new session cannot be handed over")
 		}

@@ -182,7 +182,7 @@ func clientSamples(l *loop) map[string]clientSample {
 		}},
 		"stand-in": {shadow: true, setup: func(s *session) {
 			s.ensureState().Confirm([]byte("subscribe"), []byte("news"))
-			s.relayedBy, s.auth.access, s.out.replyMode = relay, accessOpen, replyModeOff
+			s.editExtras().relayedBy, s.auth.access, s.out.replyMode = relay, accessOpen, replyModeOff
 			s.pin.reason, s.pin.permanent = command.PinSubscribe, true
 		}},
 	}
@@ -192,9 +192,9 @@ func clientSamples(l *loop) map[string]clientSample {
 	add("lasting", func(s *session) { s.in.lastBlockingSeq = 12 })
 	add("pinned-for-good", func(s *session) { s.pin.permanent = true })
 	add("pinned-unknown", func(s *session) { s.pin.unknownState = true })
-	add("redirect", func(s *session) { s.clientRefs.redirectID = 1<<60 + 2 })
+	add("redirect", func(s *session) { s.editExtras().redirectID = 1<<60 + 2 })
 	add("named", func(s *session) {
-		s.clientRefs.lookup = &clientLookup{nodeIDs: map[uint64]uint64{1<<60 + 2: 78}, used: true}
+		s.editExtras().lookup = &clientLookup{nodeIDs: map[uint64]uint64{1<<60 + 2: 78}, used: true}
 	})
 	add("state", func(s *session) { s.ensureState().Accept(command.Select, command.Encode("SELECT", "5")) })
 	add("input", func(s *session) { s.in.buf = []byte("*2\r\n$3\r\nGE") })
@@ -203,7 +203,7 @@ func clientSamples(l *loop) map[string]clientSample {
 	add("record", func(s *session) {
 		s.stats = sessionStats{connectedAt: 1_700_000_000_123_456_789, commands: 2, bytesIn: 3, bytesOut: 4}
 	})
-	add("via", func(s *session) { s.relayedBy = relay })
+	add("via", func(s *session) { s.editExtras().relayedBy = relay })
 	addExclusive := func(name string, set func(*upstream)) {
 		all["own/"+name] = clientSample{listener: formatOpen, setup: func(s *session) { s.upstream = newUpstream(); set(s.upstream) }}
 	}

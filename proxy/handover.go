@@ -33,7 +33,7 @@ const (
 // flight. Its socket is not read in the meantime, so new input is left for the new process. A
 // session that needs more input to become quiescent is still read.
 func (s *session) isQuiescing(now instant) bool {
-	return s.closure.quiesceStartedAt != 0 && !s.has(outHalfCommand|outAbort) && now.Sub(s.closure.quiesceStartedAt) < quiesceTimeout
+	return s.extra != nil && !s.has(outHalfCommand|outAbort) && now.Sub(s.extras().quiesceStartedAt) < quiesceTimeout
 }
 
 // ListenerFiles returns a duplicate of each listening socket, by configured address. The caller
@@ -200,11 +200,11 @@ func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 				continue
 			}
 		}
-		switch elapsed := l.now.Sub(s.closure.quiesceStartedAt); {
+		switch elapsed := l.now.Sub(s.extras().quiesceStartedAt); {
 		case elapsed <= quiesceTimeout:
 			quiescing++
 		case elapsed > quiesceRetryInterval && quiescing < handoverBatchSize:
-			s.closure.quiesceStartedAt = l.now
+			s.editExtras().quiesceStartedAt = l.now
 			quiescing++
 		}
 	}

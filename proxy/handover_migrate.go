@@ -59,7 +59,7 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 		if len(detached) == limit {
 			return detached, 0
 		}
-		if s.cannotMigrate(l.now) || s.receivesMessages() && !(shadowed[s.id] && s.closure.shadowVersion == s.state.Version()) || !slices.Contains(addrs, s.endpoints().Local.Addr()) {
+		if s.cannotMigrate(l.now) || s.receivesMessages() && !(shadowed[s.id] && s.extras().shadowVersion == s.state.Version()) || !slices.Contains(addrs, s.endpoints().Local.Addr()) {
 			continue
 		}
 		if l.ensureCaughtUp(s) && s.isQuiescent() && s.canDropUpstream() && handover.Established(s.fd) {
@@ -68,8 +68,8 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 				continue
 			}
 		}
-		if movable++; l.now.Sub(s.closure.quiesceStartedAt) >= quiesceTimeout {
-			s.closure.quiesceStartedAt = l.now
+		if movable++; l.now.Sub(s.extras().quiesceStartedAt) >= quiesceTimeout {
+			s.editExtras().quiesceStartedAt = l.now
 		}
 		if !l.unblocking && s.isBlocked(l.now) && s.upstream.unblock == unblockNone {
 			s.upstream.unblock = unblockRequested
@@ -83,8 +83,8 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 // cancelQuiescing resumes the quiescing sessions that were not detached.
 func (l *loop) cancelQuiescing() {
 	for s := range l.allSessions() {
-		if s.closure.quiesceStartedAt != 0 {
-			s.closure.quiesceStartedAt = 0
+		if s.extras().quiesceStartedAt != 0 {
+			s.editExtras().quiesceStartedAt = 0
 			l.wake(s)
 		}
 	}
@@ -99,7 +99,7 @@ func (s *session) cannotMigrate(now instant) bool {
 		return true
 	}
 	isLatestID := func(arg []byte) bool { return string(arg) == "$" } // XREAD BLOCK 0 STREAMS key $
-	return s.tls != nil || s.relayedBy != nil || s.listener.tunnel || !s.state.Known() || s.pin.unknownState || s.clientRefs.redirectID != 0 ||
+	return s.tls != nil || s.extras().relayedBy != nil || s.listener.tunnel || !s.state.Known() || s.pin.unknownState || s.extras().redirectID != 0 ||
 		u.isExclusive() && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.CurrentCommand()), isLatestID)
 }
 

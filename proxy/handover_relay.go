@@ -36,11 +36,11 @@ type relay struct {
 
 // endpoints returns the local and the remote address of a client's connection.
 func (s *session) endpoints() snapshot.Endpoints {
-	if s.relayedBy != nil {
-		return *s.relayedBy
+	if s.extras().relayedBy != nil {
+		return *s.extras().relayedBy
 	}
-	if s.proxiedPeer != nil {
-		return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: *s.proxiedPeer}
+	if s.extras().proxiedPeer != nil {
+		return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: *s.extras().proxiedPeer}
 	}
 	return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: sys.PeerAddress(s.fd)}
 }
@@ -52,13 +52,13 @@ type relayedClientCounts struct {
 }
 
 func (counts *relayedClientCounts) add(s *session, n int) {
-	if s.relayedBy == nil {
+	if s.extras().relayedBy == nil {
 		return
 	}
 	counts.mu.Lock()
 	defer counts.mu.Unlock()
-	if counts.byPID[s.relayedBy.Process] += n; counts.byPID[s.relayedBy.Process] == 0 {
-		delete(counts.byPID, s.relayedBy.Process)
+	if counts.byPID[s.extras().relayedBy.Process] += n; counts.byPID[s.extras().relayedBy.Process] == 0 {
+		delete(counts.byPID, s.extras().relayedBy.Process)
 	}
 }
 

@@ -28,7 +28,7 @@ func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 		for s := range l.allSessions() {
 			if s.receivesMessages() && !s.cannotMigrate(l.now) && slices.Contains(addrs, s.endpoints().Local.Addr()) {
 				if snapshot, err := s.shadowSnapshot(); err == nil {
-					snapshots, s.closure.shadowVersion, s.closure.catchUpSent = append(snapshots, snapshot), s.state.Version(), false
+					snapshots, s.editExtras().shadowVersion, s.editExtras().catchUpSent = append(snapshots, snapshot), s.state.Version(), false
 				}
 			}
 		}
@@ -41,11 +41,11 @@ func (p *Proxy) Subscribers(addrs []netip.Addr) (snapshots [][]byte) {
 // any later command. It returns true if the PING was sent earlier or is not needed. The client
 // migrates once the reply has arrived.
 func (l *loop) ensureCaughtUp(s *session) bool {
-	if s.closure.catchUpSent || !s.receivesMessages() || s.upstream == nil || s.state.Transient() { // a PING would change transient state
+	if s.extras().catchUpSent || !s.receivesMessages() || s.upstream == nil || s.state.Transient() { // a PING would change transient state
 		return true
 	}
 	if s.pending == nil {
-		s.closure.catchUpSent = true
+		s.editExtras().catchUpSent = true
 		l.enqueueInternal(s, cmdPing)
 		l.flush(s)
 	}

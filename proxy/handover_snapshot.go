@@ -45,7 +45,7 @@ func viewOf(p *snapshot.Process, current *sentinel.View) *sentinel.View {
 // sessions whose exclusive upstream uses TLS: the TLS state cannot be handed over, and a relay
 // might write to the node after its View is superseded.
 func (s *session) cannotHandOver() bool {
-	if s.listener.tunnel || !s.state.Known() || s.closure.handoverRefused || s.in.abort.multi == multiWithCommands {
+	if s.listener.tunnel || !s.state.Known() || s.extras().handoverRefused || s.in.abort.multi == multiWithCommands {
 		return true
 	}
 	u := s.upstream
@@ -60,9 +60,9 @@ const maxHandoverBacklog = 1 << 20
 // depends on this process. A session whose socket is not read soon becomes quiescent.
 func (s *session) isQuiescent() bool {
 	switch {
-	case s.has(blocksHandover) || s.in.backlog.size > maxHandoverBacklog:
+	case s.has(blocksHandover) || s.in.backlog.len() > maxHandoverBacklog:
 		return false
-	case s.phase == phaseClosed || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.closure.protocolErr != nil:
+	case s.phase == phaseClosed || s.in.eof || s.in.peerClosed || s.out.writeClosed || s.extras().protocolErr != nil:
 		return false // it is about to close
 	case s.pending.BlocksPipeline() || s.auth.needsRoleCheck || s.out.notificationPending || s.membership.targetKey != nil:
 		return false // the next reply changes its state
@@ -86,10 +86,10 @@ func (u *upstream) isQuiescent() bool {
 func (l *loop) detachSession(s *session) (Client, error) {
 	snap := snapshot.Session{
 		State: s.state, Pending: s.pending, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: uint8(s.auth.access), ReplyMode: uint8(s.out.replyMode),
-		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.clientRefs.redirectID,
-		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.relayedBy, ProxiedPeer: s.proxiedPeer,
+		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.extras().redirectID,
+		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.extras().relayedBy, ProxiedPeer: s.extras().proxiedPeer,
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
-		NodeIDs: s.clientRefs.lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
+		NodeIDs: s.extras().lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason
 	if s.isHolding() {
@@ -100,7 +100,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	}
 	c := Client{Files: []int{s.fd}, lastServedAt: l.now}
 	if s.isQuiescing(l.now) {
-		c.lastServedAt = s.closure.quiesceStartedAt
+		c.lastServedAt = s.extras().quiesceStartedAt
 	}
 	if u := s.upstream; u.isExclusive() {
 		snap.Upstream = &snapshot.Upstream{Process: snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: uint8(u.unblock), In: u.in}
@@ -186,7 +186,9 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 	}
 	return func() error {
 		if !p.loopForClient(snap.ID).post(func(l *loop) {
-			l.restoreSession(c.Files, snap, lis, false).closure.handoverRefused = handoverRefused
+			if s := l.restoreSession(c.Files, snap, lis, false); handoverRefused {
+				s.editExtras().handoverRefused = true
+			}
 		}) {
 			return errShuttingDown
 		}
@@ -212,26 +214,27 @@ func checkListener(snap *snapshot.Session, lis *listener) error {
 // previous listener.
 func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener) *session {
 	s := &session{
-		listener: lis, id: snap.ID, fd: fd, relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: snap.State,
-		in:         clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
-		out:        clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
-		pin:        pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
-		wait:       waitState{retry: backoff{failures: snap.Attempts}},
-		auth:       authState{access: accessState(snap.Access)},
-		clientRefs: clientRefs{redirectID: snap.RedirectID},
-		stats:      sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
-		stopwatch:  stopwatch{answered: uint32(snap.Stats[1])},
-		readPos:    readPosition{Position: replication.Unknown},
+		listener: lis, id: snap.ID, fd: fd, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: snap.State,
+		in:        clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
+		out:       clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
+		pin:       pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
+		wait:      waitState{retry: backoff{failures: snap.Attempts}},
+		auth:      authState{access: accessState(snap.Access)},
+		stats:     sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
+		stopwatch: stopwatch{answered: uint32(snap.Stats[1])},
+		readPos:   readPosition{Position: replication.Unknown},
 	}
 	if age := time.Duration(snap.SinceLastSend); age < time.Duration(clockOffset/2) { // otherwise it has sent nothing
 		s.lastSend.at = l.now.Add(-age)
 	}
+	extra := extraState{relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, redirectID: snap.RedirectID}
 	if snap.NodeIDs != nil {
-		s.clientRefs.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}
+		extra.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}
 	}
-	if s.setAuthenticated(snap.Authenticated || lis.cfg.Password == ""); accessState(snap.Access) == accessNeedsLogin && s.isAnonymous() {
-		s.setLoginRequired(true)
+	if extra != (extraState{}) {
+		*s.editExtras() = extra
 	}
+	s.setAuthenticated(snap.Authenticated || lis.cfg.Password == "")
 	s.auth.passwordExempt = snap.PasswordUnchecked && lis.cfg.Password != ""
 	switch {
 	case !lis.shared:

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"net"
 	"slices"
 	"syscall"
 
@@ -16,9 +17,8 @@ import (
 // backlog is input that was read during a hold and not parsed yet. It precedes the data still in
 // the socket.
 type backlog struct {
-	chunks        [][]byte // a single buffer would have to be copied for each batch of commands
-	size          int
-	socketDrained bool // the socket was read until empty, and has had no event since
+	chunks net.Buffers // a single buffer would have to be copied for each batch of commands
+	size   int
 }
 
 // backlogChunkSize is the size up to which small reads are merged into one chunk.
@@ -33,36 +33,36 @@ func (b *backlog) write(p []byte) {
 	b.size += len(p)
 }
 
-// read moves the oldest bytes into p.
-func (b *backlog) read(p []byte) (n int) {
-	for n < len(p) && len(b.chunks) > 0 {
-		k := copy(p[n:], b.chunks[0])
-		if n, b.chunks[0] = n+k, b.chunks[0][k:]; len(b.chunks[0]) == 0 {
-			b.chunks[0], b.chunks = nil, b.chunks[1:]
-		}
+// len returns the number of bytes. b may be nil.
+func (b *backlog) len() int {
+	if b == nil {
+		return 0
 	}
-	if b.size -= n; b.size == 0 {
-		b.chunks = nil
-	}
-	return n
+	return b.size
 }
 
 // unparsedChunks returns all input that was read from the client but not yet accepted.
 func (in *clientInput) unparsedChunks() [][]byte {
+	if in.backlog == nil {
+		return [][]byte{in.buf}
+	}
 	return append([][]byte{in.buf}, in.backlog.chunks...)
 }
 
 // hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
-	return s.in.hasUnparsed() || s.in.backlog.size > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
+	return s.in.hasUnparsed() || s.in.backlog.len() > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
 }
 
 // readClient is like readFrom, but reads the client's backlog before its socket.
 func (l *loop) readClient(s *session, buf []byte) (n int, full bool, errno syscall.Errno) {
-	if s.in.backlog.size > 0 {
-		n = s.in.backlog.read(buf)
-		l.heldBytes -= n
-		return n, s.in.backlog.size > 0 || !s.in.backlog.socketDrained, 0
+	if b := s.in.backlog; b != nil {
+		n, _ = b.chunks.Read(buf)
+		b.size, l.heldBytes = b.size-n, l.heldBytes-n
+		if b.size == 0 {
+			s.in.backlog = nil
+		}
+		return n, b.size > 0 || !s.in.socketDrained, 0
 	}
 	n, full, errno = l.readFrom(s.fd, s.tls, buf)
 	s.countBytesIn(n)
@@ -84,18 +84,21 @@ func (s *session) cannotBeServed() bool {
 // fillBacklog reads one buffer into the backlog of a client that cannot be served now. Above
 // hold.max_bytes it reads nothing, and the next tick frees space.
 func (l *loop) fillBacklog(s *session) {
-	if !s.in.mayHaveMore || s.in.backlog.socketDrained || s.phase == phaseClosed || !s.cannotBeServed() ||
+	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.isQuiescing(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
 	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // a disconnect is reported by a separate event
-	s.in.backlog.socketDrained = n > 0 && !full || errno == syscall.EAGAIN
+	s.in.socketDrained = n > 0 && !full || errno == syscall.EAGAIN
 	switch {
 	case n > 0:
 		s.countBytesIn(n)
+		if s.in.backlog == nil {
+			s.in.backlog = &backlog{}
+		}
 		s.in.backlog.write(l.buf[:n])
 		l.heldBytes += n
-	case errno == syscall.EAGAIN && s.in.backlog.size == 0:
+	case errno == syscall.EAGAIN && s.in.backlog.len() == 0:
 		s.in.mayHaveMore = false
 	}
 	if full {
@@ -105,15 +108,15 @@ func (l *loop) fillBacklog(s *session) {
 
 // dropBacklog frees the backlog of a session whose input is no longer needed.
 func (l *loop) dropBacklog(s *session) {
-	l.heldBytes -= s.in.backlog.size
-	s.in.backlog = backlog{}
+	l.heldBytes -= s.in.backlog.len()
+	s.in.backlog = nil
 }
 
 // enforceHoldLimit refuses the commands of the sessions with the most held bytes, until the total
 // is within hold.max_bytes. A refused backlog is freed over the next rounds, as its commands are
 // answered.
 func (l *loop) enforceHoldLimit() {
-	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.size }
+	heldBytes := func(s *session) int { return s.wait.heldBytes + s.in.backlog.len() }
 	var candidates []*session
 	excess := l.heldBytes - l.proxy.maxHeldBytes
 	if excess <= 0 {

@@ -171,7 +171,7 @@ func TestIdleClientDoesNotWaitAfterReload(t *testing.T) {
 				next.fenceMaster()
 			})
 			eventually(t, "the client to be restored and read", func() (read bool) {
-				next.forEachSession(func(s *session) { read = s.in.backlog.socketDrained })
+				next.forEachSession(func(s *session) { read = s.in.socketDrained })
 				return read
 			})
 			if !next.waitStart().IsZero() {
@@ -259,7 +259,7 @@ func TestReplyAfterReloadStartsNoWait(t *testing.T) {
 		next.fenceMaster()
 	})
 	eventually(t, "the client to be restored and read", func() (read bool) {
-		next.forEachSession(func(s *session) { read = s.in.backlog.socketDrained })
+		next.forEachSession(func(s *session) { read = s.in.socketDrained })
 		return read
 	})
 	id := strings.TrimPrefix(strings.Fields(env.clientListLine(node, "waiter"))[0], "id=")

@@ -231,7 +231,7 @@ type acceptedConn struct {
 	id          uint64          // set by assignToLoop
 	tls         *tlsio.Conn     // nil without TLS
 	earlyData   []byte          // input already read during the TLS handshake
-	proxiedPeer *netip.AddrPort // see session.proxiedPeer
+	proxiedPeer *netip.AddrPort // see extraState.proxiedPeer
 }
 
 // assignToLoop gives a client an id and passes it to its loop.

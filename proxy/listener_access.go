@@ -115,7 +115,7 @@ func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender ne
 // beginsWithProxyHeader reports whether chunk, which has just been read, is the client's first input
 // and begins with a PROXY header.
 func (s *session) beginsWithProxyHeader(chunk []byte) bool {
-	return s.stats.bytesIn == uint64(len(chunk)+s.in.backlog.size) && proxyheader.Begins(chunk)
+	return s.stats.bytesIn == uint64(len(chunk)+s.in.backlog.len()) && proxyheader.Begins(chunk)
 }
 
 // rejectProxyHeader closes a client that has sent a PROXY header where a command was expected.

@@ -79,7 +79,7 @@ func (l *loop) checkLoopCounters() error {
 	for fd := range l.slots {
 		if s := l.slots[fd].session; s != nil {
 			sessions++
-			held += s.wait.heldBytes + s.in.backlog.size
+			held += s.wait.heldBytes + s.in.backlog.len()
 			output += s.out.size()
 			retained += s.in.retainedBytes
 		} else if u := l.slots[fd].upstream; u != nil {

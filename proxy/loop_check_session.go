@@ -122,7 +122,7 @@ func (l *loop) checkWait(s *session) error {
 	probe := &s.backend.authProbe
 	reason, _ := l.blockedOn(s)
 	hasDeadline := s.wait.timed && s.wait.until != 0
-	awaitsEvent := s.has(outAtMaster|outAtReplica|outHalfReply|bufferedOutput) || s.clientRefs.lookup != nil && s.clientRefs.lookup.pendingLoops > 0
+	awaitsEvent := s.has(outAtMaster|outAtReplica|outHalfReply|bufferedOutput) || s.extras().lookup != nil && s.extras().lookup.pendingLoops > 0
 	switch {
 	case occurrences(l.ready, s) != oneIf(s.wait.woken) || occurrences(l.timed, s) != oneIf(s.wait.timed):
 		return errors.New("queues: the session's flags disagree with the lists of woken and timed sessions")
@@ -202,7 +202,7 @@ func (l *loop) checkReadBatch(s *session) error {
 // describe returns the session's state for the message of a failed check, without client data.
 func (s *session) describe() string {
 	text := fmt.Sprintf("session on fd %d: phase %d, pin %v, input %d+%d bytes, mayHaveMore %t, stalled %t, output %d bytes",
-		s.fd, s.phase, s.pin.reason, len(s.in.buf), s.in.backlog.size, s.in.mayHaveMore, s.in.stalled, s.out.size())
+		s.fd, s.phase, s.pin.reason, len(s.in.buf), s.in.backlog.len(), s.in.mayHaveMore, s.in.stalled, s.out.size())
 	if p := s.pending; p != nil {
 		text += fmt.Sprintf("; %d commands, retries %t", p.Len(), p.HasRetries())
 	}

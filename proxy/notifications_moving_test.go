@@ -106,12 +106,12 @@ func TestGracePeriodAfterMoving(t *testing.T) {
 		{movingGracePeriod / 2, movingGracePeriod / 2, true},
 		{movingGracePeriod, movingGracePeriod, false},
 	} {
-		state := closeState{movingSentAt: notifiedAt}
+		state := extraState{movingSentAt: notifiedAt}
 		if got := state.mayBeReconnecting(notifiedAt.Add(c.lastCommand), notifiedAt.Add(c.elapsed)); got != c.want {
 			t.Errorf("%v after MOVING, last command at %v: mayBeReconnecting = %v, want the opposite", c.elapsed, c.lastCommand, got)
 		}
 	}
-	if new(closeState).mayBeReconnecting(notifiedAt, notifiedAt) {
+	if new(extraState).mayBeReconnecting(notifiedAt, notifiedAt) {
 		t.Error("mayBeReconnecting = true for a client that got no MOVING")
 	}
 }

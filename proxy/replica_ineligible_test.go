@@ -78,7 +78,7 @@ func TestRequeueBatchPreservesReadBuffer(t *testing.T) {
 		const replies = "$5\r\nother\r\n"
 		copy(l.buf, replies)
 		for s := range l.allSessions() {
-			s.in.mayHaveMore, s.in.backlog.socketDrained = true, false
+			s.in.mayHaveMore, s.in.socketDrained = true, false
 			l.requeueBatch(&readBatch{session: s, replica: &replicaConn{}, cmds: []byte(encodeCommand("GET j")), startedAt: l.now}, false)
 		}
 		if got := string(l.buf[:len(replies)]); got != replies {

@@ -400,8 +400,8 @@ func (u *upstream) handlePush(frame []byte) (isPush, deliver bool) {
 	switch {
 	case bytes.HasSuffix(kind, []byte("subscribe")):
 		return true, u.confirmSubscription(kind, channel)
-	case u.scanner.Type() == '>' && string(kind) == "tracking-redir-broken" && s.clientRefs.redirectID != 0:
-		u.replacement = fmt.Appendf(nil, ">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n", s.clientRefs.redirectID)
+	case u.scanner.Type() == '>' && string(kind) == "tracking-redir-broken" && s.extras().redirectID != 0:
+		u.replacement = fmt.Appendf(nil, ">2\r\n$21\r\ntracking-redir-broken\r\n:%d\r\n", s.extras().redirectID)
 		return true, false
 	case u.scanner.Type() == '>':
 		return true, true

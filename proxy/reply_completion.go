@@ -53,13 +53,13 @@ func (l *loop) onAllAnswered(s *session) bool {
 	}
 	s.updateDrainState()
 	switch {
-	case s.closure.protocolErr != nil:
+	case s.extras().protocolErr != nil:
 		l.sendProtocolError(s)
 		return s.phase != phaseClosed
 	case s.auth.needsRoleCheck:
 		s.auth.needsRoleCheck = false
 		l.sendRoleCheck(s)
-	case l.shouldCloseWhenIdle(s) && s.isIdle() && !s.closure.mayBeReconnecting(s.lastSend.at, l.now):
+	case l.shouldCloseWhenIdle(s) && s.isIdle() && !s.extras().mayBeReconnecting(s.lastSend.at, l.now):
 		l.closeAfterFlush(s, closeDrained)
 		return s.phase != phaseClosed
 	case s.in.eof:

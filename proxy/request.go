@@ -16,7 +16,20 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 	if s.listener.readsReplicas && l.routeToReplica(s, buf) {
 		return
 	}
+	if s.in.scanner == nil {
+		s.in.scanner = popOrNew(&l.buffers.scanners)
+	}
 	s.in.scanner.MaxBulk = s.backend.master.server.MaxBulk()
+	l.acceptCommands(s, buf, at)
+	if s.in.scanned == 0 && s.in.partial == partialBuffered {
+		l.buffers.putScanner(s.in.scanner)
+		s.in.scanner = nil
+	}
+}
+
+// acceptCommands implements processInput.
+func (l *loop) acceptCommands(s *session, buf []byte, at int) {
+	s.in.scanner.Unauthenticated(s.isUnauthenticated())
 	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in inflight.Queue.log yet
 	table := l.fastPathTable(s)
 	for at < len(buf) {
@@ -36,7 +49,8 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 			continue
 		}
 		l.commitFastPath(s, buf[runStart:pos])
-		if runStart = at; err != nil {
+		runStart = at
+		if err != nil {
 			l.onProtocolError(s, err)
 			return
 		}
@@ -47,7 +61,8 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 			}
 			return
 		}
-		if pos = at; s.pending.BlocksPipeline() {
+		pos = at
+		if s.pending.BlocksPipeline() {
 			s.in.stall()
 			if pos < len(buf) {
 				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
@@ -55,6 +70,7 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 			l.forward(s)
 			return
 		}
+		s.in.scanner.Unauthenticated(s.isUnauthenticated())
 		table = l.fastPathTable(s)
 	}
 	l.commitFastPath(s, buf[runStart:pos])
@@ -410,7 +426,7 @@ func (s *session) ensureState() *command.State {
 func (l *loop) onProtocolError(s *session, err error) {
 	s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
 	s.in.setEOF()
-	s.closure.protocolErr = err
+	s.editExtras().protocolErr = err
 	if s.in.partial == partialStreamed {
 		// The node has received the start of the command and must not receive the rest.
 		s.in.partial = partialDiscarded
@@ -432,8 +448,8 @@ func (l *loop) sendProtocolError(s *session) {
 	}
 	s.countAccepted(1)
 	s.backend.countRefused(s, refusedProtocol)
-	text := "-ERR " + s.closure.protocolErr.Error() + "\r\n"
-	if pe, ok := s.closure.protocolErr.(*resp.ProtocolError); ok {
+	text := "-ERR " + s.extras().protocolErr.Error() + "\r\n"
+	if pe, ok := s.extras().protocolErr.(*resp.ProtocolError); ok {
 		text = pe.Text()
 	}
 	if l.sendLocalReply(s, text) {

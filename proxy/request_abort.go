@@ -54,7 +54,7 @@ func (in *clientInput) abortContinues(serving bool) bool {
 	case abort.multi == multiOnly || abort.stateLost:
 		return in.mayHaveMore || len(in.buf) > 0 || in.partial == partialDiscarded
 	}
-	return in.hasUnparsed() || in.backlog.size > 0 || in.mayHaveMore && !serving
+	return in.hasUnparsed() || in.backlog.len() > 0 || in.mayHaveMore && !serving
 }
 
 // recordAborted records that a command of kind k is refused and will not reach the node.
@@ -77,7 +77,7 @@ func (l *loop) abortCommand(s *session, r command.Route) {
 	s.countAccepted(1)
 	s.recordAborted(r.Kind, r.Lasts)
 	l.replySynthetic(s, s.in.abort.reply)
-	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.size == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
+	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.len() == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
 		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
 }

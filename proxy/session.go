@@ -13,35 +13,34 @@ import (
 )
 
 // session is a client connection and its state. Only its loop accesses it. An idle session needs no
-// memory beyond this struct.
+// memory beyond this struct, so state that few clients need belongs in extraState.
 type session struct {
-	listener    *listener
-	backend     *backend
-	id          uint64 // the client's CLIENT ID
-	fd          int
-	tls         *tlsio.Conn         // nil without TLS
-	relayedBy   *snapshot.Endpoints // nil if fd is the client's own socket
-	proxiedPeer *netip.AddrPort     // the client's address from a PROXY header; nil without one
+	listener *listener
+	backend  *backend
+	id       uint64 // the client's CLIENT ID
+	fd       int
+	tls      *tlsio.Conn // nil without TLS
 
-	phase    phase
 	state    *command.State  // connection state set by commands; nil if there is none yet
 	pending  *inflight.Queue // accepted, unanswered commands; nil if there are none
 	upstream *upstream
+
+	phase   phase
+	pin     pinState   // why it has an exclusive upstream
+	auth    authState  // whether it may send commands
+	closure closeState // closing, draining and handover
 
 	in         clientInput  // input that is not accepted yet
 	out        clientOutput // replies to the client
 	lastSend   sendState    // what was last written to a node
 	wait       waitState    // waiting for an upstream
 	membership membership   // membership of a shared upstream
-	pin        pinState     // why it has an exclusive upstream
-	auth       authState    // whether it may send commands
-	clientRefs clientRefs   // other clients that it has referred to by id
 	readPos    readPosition // consistency state for replica reads
-	closure    closeState   // closing, draining and handover
 	stats      sessionStats // statistics for the status page
 	stopwatch  stopwatch    // measures the latency of one command
 
 	traffic *trafficCounters // the counters of its listener
+	extra   *extraState      // nil until needed; see extras
 }
 
 // sendState records when and where a client's commands were last written.
@@ -54,25 +53,25 @@ type sendState struct {
 // waitState describes what a session waits for. Only session_advance.go and hold.go set the first
 // group of fields, which are derived from the rest of the session.
 type waitState struct {
-	reason    waitReason // as of the last advance
-	woken     bool       // in loop.ready
-	timed     bool       // in loop.timed
 	until     instant    // its deadline; zero if it has none
 	since     instant    // when the oldest held command started to wait; zero if none is held
 	heldBytes int        // its share of loop.heldBytes
+	reason    waitReason // as of the last advance
+	woken     bool       // in loop.ready
+	timed     bool       // in loop.timed
 
-	retry   backoff     // after refusals and lost connections; other sessions are not delayed, because the cause may be this client
 	dialSeq uint32      // sequence number of its current dial request
+	retry   backoff     // after refusals and lost connections; other sessions are not delayed, because the cause may be this client
 	pool    *sharedPool // the shared pool that lists it as a waiter
 }
 
 // membership is a session's state as a member of a shared upstream.
 type membership struct {
-	lane      lane     // the lane of its pending commands
 	targetKey *poolKey // the key that a SELECT or HELLO in flight will produce, or nil
 	index     int      // index in sharedState.members
 	writerSeq uint32   // sequence number of its valid entry in sharedState.writers
 	queued    bool     // it has a valid entry in sharedState.writers
+	lane      lane     // the lane of its pending commands
 }
 
 // pinState records why a session has, or is about to get, an exclusive upstream.
@@ -92,23 +91,42 @@ type authState struct {
 	needsRoleCheck bool        // the node's role must be checked before anything else is sent
 }
 
-// clientRefs records the ids by which a client has referred to other clients.
-type clientRefs struct {
-	lookup     *clientLookup // resolves the client ids in the last command that had any, or nil
-	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
+// closeState tracks the closing of a session.
+type closeState struct {
+	closing bool // close once the output is flushed
+	reason  closeReason
+	drain   drainState
 }
 
-// closeState tracks the closing of a session or its handover to another process.
-type closeState struct {
-	protocolErr      error // closes the session once all pending commands are answered
-	closing          bool  // close once the output is flushed
-	reason           closeReason
-	drain            drainState
+// extraState is the part of a session that few clients need.
+type extraState struct {
+	relayedBy   *snapshot.Endpoints // nil if fd is the client's own socket
+	proxiedPeer *netip.AddrPort     // the client's address from a PROXY header; nil without one
+	protocolErr error               // closes the session once all pending commands are answered
+
+	lookup     *clientLookup // resolves the client ids in the last command that had any, or nil
+	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
+
 	movingSentAt     instant // when the client was told to reconnect; see mayBeReconnecting
 	quiesceStartedAt instant // when the session started quiescing for a handover; see isQuiescing
 	handoverRefused  bool    // the new process has refused the session
 	shadowVersion    uint32  // the state version sent to another holdfast node for its shadow subscriber; see Subscribers
 	catchUpSent      bool    // the PING of ensureCaughtUp was sent since the last shadow snapshot
+}
+
+// extras returns a copy of the session's extraState. To change it, use editExtras.
+func (s *session) extras() extraState {
+	if s.extra == nil {
+		return extraState{}
+	}
+	return *s.extra
+}
+
+func (s *session) editExtras() *extraState {
+	if s.extra == nil {
+		s.extra = &extraState{}
+	}
+	return s.extra
 }
 
 // phase is the state of a session with respect to its upstream:
@@ -150,7 +168,10 @@ func (l *loop) setPhase(s *session, p phase) {
 
 // openSession creates the session for a newly accepted client.
 func (l *loop) openSession(conn acceptedConn, lis *listener) {
-	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, proxiedPeer: conn.proxiedPeer, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: time.Now().UnixNano()}}
+	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: time.Now().UnixNano()}}
+	if conn.proxiedPeer != nil {
+		s.editExtras().proxiedPeer = conn.proxiedPeer
+	}
 	if !lis.shared {
 		s.pin.reason = command.PinMode
 	}

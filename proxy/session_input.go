@@ -12,18 +12,19 @@ import (
 // clientInput is the input from a client that has not been accepted yet.
 type clientInput struct {
 	buf             []byte
-	backlog         backlog      // input that follows buf
-	scanned         int          // how much of buf the scanner has consumed
-	scanner         resp.Request // finds the end of the current request
-	partial         partialMode  // how the rest of an incomplete command is handled
+	backlog         *backlog      // input that follows buf, or nil
+	scanned         int           // how much of buf the scanner has consumed
+	scanner         *resp.Request // finds the end of the current request; nil between requests
+	partial         partialMode   // how the rest of an incomplete command is handled
 	abort           pipelineAbort
 	retainedBytes   int    // its share of loop.retainedBytes
 	lastBlockingSeq uint64 // sequence number of the last command that may block, or 0; see mayBeBlocked
 
-	mayHaveMore bool // the backlog or the socket may have more input
-	stalled     bool // the next command waits until all pending ones are answered; unrelated to sharedState.isStalled
-	peerClosed  bool // the client has closed its side; some input may still be unread
-	eof         bool // all input has been read
+	mayHaveMore   bool // the backlog or the socket may have more input
+	socketDrained bool // the socket was read into the backlog until empty, and has had no event since
+	stalled       bool // the next command waits until all pending ones are answered; unrelated to sharedState.isStalled
+	peerClosed    bool // the client has closed its side; some input may still be unread
+	eof           bool // all input has been read
 }
 
 // hasUnparsed reports whether buf has input that can be handled without reading more.
@@ -67,7 +68,7 @@ func (l *loop) onClientEvent(s *session, ev uint32) {
 	// is not being read, nothing else reveals that the client is gone. Even after a reset, the
 	// socket still contains the data received before it.
 	s.in.peerClosed = s.in.peerClosed || ev&sys.EventPeerClosed != 0
-	s.in.mayHaveMore, s.in.backlog.socketDrained = !s.in.eof, false
+	s.in.mayHaveMore, s.in.socketDrained = !s.in.eof, false
 	l.advance(s)
 }
 
@@ -86,7 +87,7 @@ func (l *loop) readInput(s *session) {
 	if s.in.mayHaveMore && !s.in.hasUnparsed() && l.mayRead(s) {
 		l.read(s)
 	}
-	if (s.closure.protocolErr != nil || s.closure.closing) && s.phase != phaseClosed {
+	if (s.extras().protocolErr != nil || s.closure.closing) && s.phase != phaseClosed {
 		l.discardInput(s)
 	}
 	l.updatePipelineAbort(s)
@@ -145,9 +146,9 @@ func (l *loop) extendPartial(s *session, chunk []byte) bool {
 	if len(s.in.buf) <= smallBufferSize || s.in.partial != partialBuffered || len(s.in.buf)+len(chunk) > limit {
 		return false
 	}
-	before := s.in.scanner
+	before := *s.in.scanner
 	if _, done, err := s.in.scanner.Scan(chunk); done || err != nil {
-		s.in.scanner = before
+		*s.in.scanner = before
 		return false
 	}
 	s.in.buf = append(s.in.buf, chunk...)
@@ -214,7 +215,7 @@ func (l *loop) onClientEOF(s *session, errno syscall.Errno) {
 
 // halfClosed reports whether the client has closed its write side and is waiting for its replies.
 // in.eof alone does not show this, because a protocol error also sets it.
-func (s *session) halfClosed() bool { return s.in.eof && s.closure.protocolErr == nil }
+func (s *session) halfClosed() bool { return s.in.eof && s.extras().protocolErr == nil }
 
 // propagateEOF closes the write side of an exclusive upstream once its client has closed and all
 // accepted commands are written. Redis then cancels any blocking command.
@@ -224,7 +225,7 @@ func (s *session) propagateEOF() {
 	case !s.in.peerClosed && !s.in.eof || !u.isExclusive() || u.writeBlocked || u.writeShutdown || p != nil && len(p.Unsent()) > 0:
 	case s.halfClosed():
 		u.closeWrite()
-	case (s.in.stalled || s.closure.protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():
+	case (s.in.stalled || s.extras().protocolErr != nil) && s.in.peerClosed && s.mayBeBlocked():
 		u.setState(upstreamDraining) // commands after the blocking one need another upstream
 		u.closeWrite()
 	}

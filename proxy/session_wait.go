@@ -54,7 +54,7 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 	case len(s.out.buf) > l.proxy.maxClientOutput():
 		return waitClient, 0
 	case s.isQuiescing(l.now):
-		return waitHandover, s.closure.quiesceStartedAt.Add(quiesceTimeout)
+		return waitHandover, s.extras().quiesceStartedAt.Add(quiesceTimeout)
 	case u != nil && u.writeBlocked && !s.in.abort.active():
 		return waitSocket, l.now
 	case p != nil && l.isWindowFull(s):

@@ -56,7 +56,7 @@ func (r refuseReason) String() string {
 }
 
 // closeReason is why a client connection was closed.
-type closeReason int
+type closeReason uint8
 
 const (
 	closeNone           closeReason = iota // a normal close: QUIT, or the client closed with nothing pending

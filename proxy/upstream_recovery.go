@@ -147,7 +147,7 @@ func (l *loop) rebuildPending(s *session) {
 			Exhausted: s.wait.retry.failures > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),
-		NamesClient: func(cmd []byte) bool { return s.clientRefs.lookup.referencedClient(resp.Args(nil, cmd)) != 0 },
+		NamesClient: func(cmd []byte) bool { return s.extras().lookup.referencedClient(resp.Args(nil, cmd)) != 0 },
 	})
 	s.backend.counters.add(statResent, result.Resent)
 	if result.GaveUp {

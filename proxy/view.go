@@ -84,7 +84,7 @@ func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prio
 		}
 		l.wake(s)
 		switch {
-		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.closure.protocolErr == nil:
+		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.extras().protocolErr == nil:
 			l.closeAfterFlush(s, closeClientGone) // it disconnected while its commands were held behind unanswered ones
 		case s.upstream != nil && s.upstream.view != v:
 			l.handleStaleUpstream(s, s.upstream, v)
