@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"iter"
+	"runtime"
 	"sync"
 	"syscall"
 	"time"
@@ -88,8 +89,8 @@ type fdSlot struct {
 	relay    *relay
 }
 
-func newLoop(p *Proxy) (*loop, error) {
-	poller, err := sys.NewPoller()
+func newLoop(p *Proxy, numLoops int) (*loop, error) {
+	poller, err := sys.NewPoller(runtime.GOMAXPROCS(0) > numLoops)
 	if err != nil {
 		return nil, err
 	}

@@ -26,56 +26,67 @@ type Event = syscall.EpollEvent
 
 // Poller is the epoll instance of one loop.
 //
-// An idle loop parks in Go's netpoller (an epoll descriptor can itself be polled) instead of
-// blocking in epoll_wait. Each time a thread blocks in a system call, the runtime's sysmon takes
-// its P away, which was measured at 25 to 40% of the CPU time under low load.
+// Waiting through Go's scheduler costs more than forwarding a command: a blocking system call makes
+// sysmon take the P away, and the netpoller wakes a second thread for each event. If the loop can
+// have a P to itself, it therefore keeps that P while it waits, for up to a time slice. Otherwise it
+// parks in the netpoller, so that other goroutines run at once.
 type Poller struct {
-	fd       int
-	file     *os.File
+	fd     int
+	events []Event
+	n      int
+
+	file     *os.File // nil if the loop has its own P
 	raw      syscall.RawConn
-	events   []Event
-	n        int
 	pollFunc func(uintptr) bool
 }
 
-// NewPoller creates an epoll instance.
-func NewPoller() (*Poller, error) {
+// timeSlice is how long Go lets a goroutine run before it is preempted, in milliseconds. The signal
+// that preempts it, also for the garbage collector, interrupts epoll_pwait.
+const timeSlice = 10
+
+// NewPoller creates an epoll instance. ownP is whether GOMAXPROCS exceeds the number of loops.
+func NewPoller(ownP bool) (*Poller, error) {
 	fd, err := syscall.EpollCreate1(syscall.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("epoll_create1", err)
+	}
+	p := &Poller{fd: fd, events: make([]Event, 256)}
+	if ownP {
+		return p, nil
 	}
 	// os.NewFile registers only descriptors that are already non-blocking.
 	if err := syscall.SetNonblock(fd, true); err != nil {
 		syscall.Close(fd)
 		return nil, os.NewSyscallError("fcntl", err)
 	}
-	p := &Poller{fd: fd, file: os.NewFile(uintptr(fd), "epoll"), events: make([]Event, 256)}
+	p.file, p.pollFunc = os.NewFile(uintptr(fd), "epoll"), func(uintptr) bool { return p.poll(0) }
 	if p.raw, err = p.file.SyscallConn(); err != nil {
 		p.file.Close()
 		return nil, err
 	}
-	p.pollFunc = func(uintptr) bool {
-		p.poll()
-		return p.n > 0
-	}
 	return p, nil
 }
 
-func (p *Poller) poll() {
-	n, _, errno := syscall.RawSyscall6(syscall.SYS_EPOLL_PWAIT, uintptr(p.fd),
-		uintptr(unsafe.Pointer(&p.events[0])), uintptr(len(p.events)), 0, 0, 0)
-	if errno != 0 {
-		n = 0
-	}
-	p.n = int(n)
+// poll waits for up to timeout milliseconds, without the scheduler's knowledge. It reports whether
+// there is an event.
+func (p *Poller) poll(timeout uintptr) bool {
+	n, _, _ := syscall.RawSyscall6(syscall.SYS_EPOLL_PWAIT, uintptr(p.fd),
+		uintptr(unsafe.Pointer(&p.events[0])), uintptr(len(p.events)), timeout, 0, 0)
+	p.n = max(int(n), 0)
+	return p.n > 0
 }
 
-// Wait returns the events that are ready. If block is set, it waits for at least one. The result is
-// valid until the next call.
+// Wait returns the events that are ready. If block is set, it waits for one, but may return none.
+// The result is valid until the next call.
 func (p *Poller) Wait(block bool) []Event {
-	p.poll()
-	if p.n == 0 && block {
+	switch {
+	case !block:
+		p.poll(0)
+	case p.file != nil:
 		p.raw.Read(p.pollFunc)
+	case !p.poll(timeSlice): // idle, or preempted
+		n, _ := syscall.EpollWait(p.fd, p.events, -1)
+		p.n = max(n, 0)
 	}
 	return p.events[:p.n]
 }
@@ -104,7 +115,13 @@ func (p *Poller) AddEventFD(fd int) error {
 }
 
 // Close closes the epoll instance.
-func (p *Poller) Close() { p.file.Close() }
+func (p *Poller) Close() {
+	if p.file != nil {
+		p.file.Close()
+	} else {
+		syscall.Close(p.fd)
+	}
+}
 
 // NewEventFD creates the eventfd that wakes a parked loop.
 func NewEventFD() (int, error) {
