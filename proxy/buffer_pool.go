@@ -50,11 +50,13 @@ func (bp *bufferPool) putUnconfirmed(q *unconfirmedReplies) {
 	bp.unconfirmed = append(bp.unconfirmed, q)
 }
 
-func (bp *bufferPool) putScanner(r *resp.Request) {
-	if len(bp.scanners) < maxPooledBuffers {
-		*r = resp.Request{}
-		bp.scanners = append(bp.scanners, r)
+// releaseScanner returns the session's scanner, if it has one, to the pool.
+func (l *loop) releaseScanner(s *session) {
+	if s.in.scanner != nil && len(l.buffers.scanners) < maxPooledBuffers {
+		*s.in.scanner = resp.Request{}
+		l.buffers.scanners = append(l.buffers.scanners, s.in.scanner)
 	}
+	s.in.scanner = nil
 }
 
 // appendTo appends p to b. If b is nil and p is small, it starts with a pooled buffer.

@@ -56,8 +56,6 @@ type loop struct {
 	exclusiveDials fifo[dialRequest] // queued dials for exclusive upstreams
 	activeDials    int               // number of running runDial goroutines
 
-	fastAccepted int // commands accepted by acceptFastPath whose bytes commitFastPath has not stored yet
-
 	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer
 	retainedBytes int // bytes of incomplete commands and of connection state

@@ -67,8 +67,6 @@ func (l *loop) checkWorkQueues() error {
 		return fmt.Errorf("dials: %d are counted as active", l.activeDials)
 	case l.sharedDials.len()+l.exclusiveDials.len() > 0 && l.activeDials < maxConcurrentDials:
 		return errors.New("dials: one is queued although it could start")
-	case l.fastAccepted != 0:
-		return errors.New("counters: commands of the fast path were not counted in their round")
 	}
 	return nil
 }

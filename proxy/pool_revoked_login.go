@@ -108,10 +108,7 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 	s.stallIfPending()
 	l.setLabel(s, s.state.Label())
 	if pending != nil {
-		if s.pending == nil {
-			s.pending = l.buffers.getPending()
-		}
-		s.pending.AppendAll(pending)
+		l.ensurePending(s).AppendAll(pending)
 		l.buffers.putPending(pending)
 	}
 	l.flush(s)

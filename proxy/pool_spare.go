@@ -93,10 +93,7 @@ func (l *loop) restoreLabels(s *session) {
 
 // enqueueInternal queues an internal command, whose reply the client does not see.
 func (l *loop) enqueueInternal(s *session, cmd []byte) {
-	if s.pending == nil {
-		s.pending = l.buffers.getPending()
-	}
-	s.pending.Push(inflight.Entry{Kind: command.Internal}, cmd)
+	l.ensurePending(s).Push(inflight.Entry{Kind: command.Internal}, cmd)
 }
 
 // releaseAsSpare turns an upstream that a session no longer needs into a spare.

@@ -99,7 +99,7 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 	if s.phase == phaseWaiting || s.phase == phaseDialing {
 		l.setPhase(s, phaseIdle)
 	}
-	s.in.scanner, s.in.scanned = nil, 0
+	l.releaseScanner(s)
 	if end < len(buf) {
 		s.in.buf = l.buffers.appendTo(s.in.buf, buf[end:])
 	}

@@ -10,103 +10,83 @@ import (
 )
 
 // processInput handles data from a client. buf[:at] has already been scanned. Whatever cannot be
-// accepted yet is buffered. Plain commands, the vast majority, are accepted in runs on the fast
-// path.
+// accepted yet is buffered.
 func (l *loop) processInput(s *session, buf []byte, at int) {
 	if s.listener.readsReplicas && l.routeToReplica(s, buf) {
 		return
 	}
-	if s.in.scanner == nil {
-		s.in.scanner = popOrNew(&l.buffers.scanners)
+	if rest := l.acceptCommands(s, buf, at); len(rest) > 0 && s.phase != phaseClosed {
+		s.in.buf = l.buffers.appendTo(s.in.buf, rest)
 	}
-	s.in.scanner.MaxBulk = s.backend.master.server.MaxBulk()
-	l.acceptCommands(s, buf, at)
 	if s.in.scanned == 0 && s.in.partial == partialBuffered {
-		l.buffers.putScanner(s.in.scanner)
-		s.in.scanner = nil
+		l.releaseScanner(s)
 	}
-}
-
-// acceptCommands implements processInput.
-func (l *loop) acceptCommands(s *session, buf []byte, at int) {
-	s.in.scanner.Unauthenticated(s.isUnauthenticated())
-	runStart, pos := 0, 0 // buf[runStart:pos] is a fast-path run that is not in inflight.Queue.log yet
-	table := l.fastPathTable(s)
-	for at < len(buf) {
-		if at == pos && table != nil && s.pending != nil && s.pending.Len() >= maxSharedInFlight {
-			l.commitFastPath(s, buf[runStart:pos])
-			s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
-			l.forward(s)
-			return
-		}
-		n, done, err := s.in.scanner.Scan(buf[at:])
-		at += n
-		if err == nil && !done {
-			break
-		}
-		if table != nil && err == nil && l.acceptFastPath(s, table, buf[pos:at]) {
-			pos = at
-			continue
-		}
-		l.commitFastPath(s, buf[runStart:pos])
-		runStart = at
-		if err != nil {
-			l.onProtocolError(s, err)
-			return
-		}
-		if !l.handleRequest(s, buf[pos:at]) {
-			if s.phase != phaseClosed {
-				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
-				l.forward(s)
-			}
-			return
-		}
-		pos = at
-		if s.pending.BlocksPipeline() {
-			s.in.stall()
-			if pos < len(buf) {
-				s.in.buf, s.in.scanned = l.buffers.appendTo(s.in.buf, buf[pos:]), 0
-			}
-			l.forward(s)
-			return
-		}
-		s.in.scanner.Unauthenticated(s.isUnauthenticated())
-		table = l.fastPathTable(s)
-	}
-	l.commitFastPath(s, buf[runStart:pos])
-	l.handlePartial(s, buf[pos:])
 	l.forward(s)
 }
 
-// fastPathTable returns the command table if the session's plain commands can take the fast path,
-// and nil otherwise.
-func (l *loop) fastPathTable(s *session) *command.Table {
-	u := s.upstream
-	if s.sharedState() == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
-		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
-		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || u.shared.pool.pinWrites {
-		return nil
+// acceptCommands accepts the commands in buf, and returns those that must wait.
+func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
+	for {
+		if n := l.acceptFastPath(s, buf); n > 0 {
+			buf, at = buf[n:], 0
+			l.releaseScanner(s) // it may have seen the start of the first command
+		}
+		if len(buf) == 0 || at == 0 && s.upstream.isShared() && s.pending != nil && s.pending.Len() >= maxSharedInFlight {
+			return buf
+		}
+		if s.in.scanner == nil {
+			s.in.scanner = popOrNew(&l.buffers.scanners)
+		}
+		s.in.scanner.MaxBulk = s.backend.master.server.MaxBulk()
+		s.in.scanner.Unauthenticated(s.isUnauthenticated())
+		n, done, err := s.in.scanner.Scan(buf[at:])
+		at += n
+		switch {
+		case err != nil:
+			l.onProtocolError(s, err)
+			return nil
+		case !done:
+			l.handlePartial(s, buf)
+			return nil
+		case !l.handleRequest(s, buf[:at]):
+			return buf
+		case s.pending.BlocksPipeline():
+			s.in.stall()
+			return buf[at:]
+		}
+		buf, at = buf[at:], 0
 	}
-	return s.backend.master.server.Table()
 }
 
-// acceptFastPath accepts a plain command, or returns false if it needs the slow path.
-// commitFastPath stores its bytes later.
-func (l *loop) acceptFastPath(s *session, t *command.Table, frame []byte) bool {
-	if s.in.scanner.Inline() {
-		return false
+// acceptFastPath accepts the plain commands at the start of buf, and returns their size. These are
+// the vast majority. It is a shortcut for handleCommand on a shared upstream.
+func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
+	u, table := s.upstream, s.backend.master.server.Table()
+	if !u.isShared() || table == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
+		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
+		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || u.shared.pool.pinWrites {
+		return 0
 	}
-	r := t.FastPathRoute(resp.Name(frame))
-	if r == nil || r.Writes && s.listener.guardsWrites && !l.mayWrite(s) {
-		return false
+	var r *command.Route
+	var lastName []byte
+	count := 0
+	for size < len(buf) && (s.pending == nil || s.pending.Len() < maxSharedInFlight) {
+		n, name := resp.WholeRequest(buf[size:])
+		if len(name) == 0 || string(name) != string(lastName) {
+			r, lastName = table.FastPathRoute(name), name
+		}
+		if r == nil || r.Writes && s.listener.guardsWrites && !l.mayWrite(s) {
+			break
+		}
+		l.ensurePending(s).PushPlain(n)
+		s.recordRouted(r)
+		size, count = size+n, count+1
 	}
-	if s.pending == nil {
-		s.pending = l.buffers.getPending()
+	if count > 0 {
+		s.pending.AppendBytes(buf[:size])
+		s.countAccepted(count)
 	}
-	s.recordRouted(r)
-	s.pending.PushPlain(len(frame))
-	l.fastAccepted++
-	return true
+	return size
 }
 
 // recordRouted records a command that was queued for the session's upstream.
@@ -115,16 +95,6 @@ func (s *session) recordRouted(r *command.Route) {
 		s.lastSend.recordWrite(s.upstream)
 	}
 	s.traffic.countCommand(r)
-}
-
-// commitFastPath appends the bytes of the commands accepted by acceptFastPath to the session's
-// pending queue.
-func (l *loop) commitFastPath(s *session, cmds []byte) {
-	if l.fastAccepted > 0 {
-		s.pending.AppendBytes(cmds)
-		s.countAccepted(l.fastAccepted)
-		l.fastAccepted = 0
-	}
 }
 
 // forward flushes the accepted commands.
@@ -406,11 +376,8 @@ func (l *loop) rejectHTTP(s *session) bool {
 
 // enqueue queues a command for the upstream.
 func (l *loop) enqueue(s *session, k command.Kind, cmd []byte) {
-	if s.pending == nil {
-		s.pending = l.buffers.getPending()
-	}
 	s.countAccepted(1)
-	s.pending.Push(inflight.Entry{Kind: k}, cmd)
+	l.ensurePending(s).Push(inflight.Entry{Kind: k}, cmd)
 }
 
 // ensureState returns the session's connection state, allocating it on first use.
@@ -433,8 +400,6 @@ func (l *loop) onProtocolError(s *session, err error) {
 		s.pending.DropLast()
 		s.backend.countCut(s, 1)
 		s.upstream.setState(upstreamDraining)
-	} else {
-		l.flush(s)
 	}
 	if s.phase != phaseClosed && (s.pending == nil || s.pending.Empty()) {
 		l.sendSyntheticReplies(s)

@@ -267,6 +267,14 @@ func (l *loop) closeIfFlushed(s *session) {
 	l.closeSession(s, s.closure.reason)
 }
 
+// ensurePending returns the session's pending queue, which the caller must not leave empty.
+func (l *loop) ensurePending(s *session) *inflight.Queue {
+	if s.pending == nil {
+		s.pending = l.buffers.getPending()
+	}
+	return s.pending
+}
+
 // releasePending returns the session's pending queue to the buffer pool.
 func (l *loop) releasePending(s *session) {
 	if s.pending != nil {

@@ -6,6 +6,7 @@ import (
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/tlsio"
+	"holdfast/resp"
 )
 
 // sharedState is the additional state of an upstream that many sessions share. Each session keeps
@@ -210,7 +211,7 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 	mayBeOrderCheck := sh.orderCheckOwner != nil && typ != '$' && typ != '+' && typ != ':'
 	switch {
 	case in.fastPath && typ != '-' && !mayBeOrderCheck && s.pending.PopPlain():
-		in.numFast++
+		in.numFast += 1 + sh.completeRun(s, in)
 	case s.upstream != u: // the session has left
 		u.streamMode = streamNone
 		in.take()
@@ -225,6 +226,20 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 		in.fastPath = u.canUseFastPath(s)
 	}
 	return true
+}
+
+// completeRun is a shortcut for the further replies of a pipeline that is on the fast path. It
+// returns how many it has completed.
+func (sh *sharedState) completeRun(s *session, in *replyBuffer) (count int) {
+	for sh.replyOrder.next() == s {
+		n := resp.WholeReply(in.data[in.end:])
+		if n == 0 || !s.pending.PopPlain() {
+			break
+		}
+		sh.replyOrder.pop()
+		in.end, count = in.end+n, count+1
+	}
+	return count
 }
 
 // countFastPath counts the commands whose replies took the fast path.

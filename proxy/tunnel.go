@@ -6,10 +6,7 @@ package proxy
 // forwardTunnel forwards a client's bytes. The pending queue's log buffers whatever does not fit
 // into the upstream's socket. The client is not read until the log is empty again.
 func (l *loop) forwardTunnel(s *session, b []byte) {
-	if s.pending == nil {
-		s.pending = l.buffers.getPending()
-	}
-	s.pending.AppendBytes(b)
+	l.ensurePending(s).AppendBytes(b)
 	l.flushTunnel(s)
 }
 
