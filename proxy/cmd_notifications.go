@@ -189,7 +189,7 @@ func (l *loop) sendMovingPush(s *session, push []byte) {
 	switch endpoint := s.state.Notified(); {
 	case endpoint == command.EndpointUnasked || s.state.ReceivesPushes() || s.closure.closing || s.extras().movingSentAt != 0 || s.pending.BlocksPipeline() || s.midReply():
 		return
-	case s.readPos.batch != nil && s.readPos.batch.replica.streamingSession() == s:
+	case s.batch != nil && s.batch.replica.streamingSession() == s:
 		return
 	case endpoint != command.EndpointNone && !s.usesLibrary(movingAwareLibraries):
 		return

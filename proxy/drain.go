@@ -142,9 +142,7 @@ func (l *loop) closeAll() {
 	for s := range l.allSessions() {
 		l.closeSession(s, closeDrainDeadline)
 	}
-	for fd := range l.slots {
-		if r := l.slots[fd].relay; r != nil {
-			l.closeRelay(r)
-		}
+	for _, r := range l.relays {
+		l.closeRelay(r)
 	}
 }

@@ -49,7 +49,7 @@ func handoverBlockingFields(s *session) map[any]func() {
 		&s.out.notificationPending:      func() { s.out.notificationPending = true },
 		&s.membership.targetKey:         func() { s.membership.targetKey = &poolKey{} },
 		&s.auth.needsRoleCheck:          func() { s.auth.needsRoleCheck = true },
-		&s.readPos.batch:                func() { s.readPos.batch = &readBatch{} },
+		&s.batch:                        func() { s.batch = &readBatch{} },
 		&s.editExtras().protocolErr:     func() { s.editExtras().protocolErr = errors.New("protocol error") },
 		&s.closure.closing:              func() { s.closure.closing = true },
 		&s.editExtras().handoverRefused: func() { s.editExtras().handoverRefused = true },
@@ -70,7 +70,7 @@ func droppedFields(s *session) []any {
 		// Drain and handover state of the old process.
 		&s.closure.drain, &s.editExtras().movingSentAt, &s.editExtras().quiesceStartedAt, &s.editExtras().shadowVersion, &s.editExtras().catchUpSent,
 		// The receiver queries the master's offset before the next replica read.
-		&s.readPos.Position, &s.readPos.observedAt, &s.readPos.wantsOffset,
+		&s.readPos,
 		// One latency sample is lost.
 		&s.stopwatch.answered, &s.stopwatch.timedSeq, &s.stopwatch.startedAt, &s.stopwatch.sentAt,
 	}

@@ -70,11 +70,10 @@ func (counts *relayedClientCounts) snapshot() map[int]int {
 
 // startRelay starts relaying for a TLS session that has been detached.
 func (l *loop) startRelay(r *relay) {
-	l.numRelays++
 	l.proxy.relays.Add(1)
 	_, err := l.registerFD(r.clientFD, nil, nil)
 	_, pairErr := l.registerFD(r.pairFD, nil, nil)
-	l.slots[r.clientFD].relay, l.slots[r.pairFD].relay = r, r
+	l.relays[r.clientFD], l.relays[r.pairFD] = r, r
 	if errors.Join(err, pairErr) != nil {
 		l.closeRelay(r)
 	}
@@ -87,7 +86,8 @@ func (l *loop) closeRelay(r *relay) {
 	}
 	l.closeAndUnregisterFD(r.clientFD)
 	l.closeAndUnregisterFD(r.pairFD)
-	l.numRelays--
+	delete(l.relays, r.clientFD)
+	delete(l.relays, r.pairFD)
 	l.proxy.relays.Add(-1)
 }
 
@@ -173,8 +173,8 @@ func (r *relay) write(fd int, b []byte) (rest []byte) {
 // Earlier commands are still answered.
 func (p *Proxy) CloseRelays() {
 	p.runOnAllLoops(func(l *loop) {
-		for fd := range l.slots {
-			if r := l.slots[fd].relay; r != nil && !r.clientEOF {
+		for _, r := range l.relays {
+			if !r.clientEOF {
 				r.toSession = nil
 				r.forwardEOF()
 			}

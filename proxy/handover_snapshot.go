@@ -222,10 +222,12 @@ func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener
 		auth:      authState{access: accessState(snap.Access)},
 		stats:     sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
 		stopwatch: stopwatch{answered: uint32(snap.Stats[1])},
-		readPos:   readPosition{Position: replication.Unknown},
 	}
 	if age := time.Duration(snap.SinceLastSend); age < time.Duration(clockOffset/2) { // otherwise it has sent nothing
 		s.lastSend.at = l.now.Add(-age)
+	}
+	if lis.readsReplicas {
+		s.readPos = &readPosition{Position: replication.Unknown}
 	}
 	extra := extraState{relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, redirectID: snap.RedirectID}
 	if snap.NodeIDs != nil {

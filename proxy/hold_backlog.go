@@ -124,7 +124,7 @@ func (l *loop) enforceHoldLimit() {
 	}
 	for s := range l.allSessions() {
 		switch {
-		case !s.cannotBeServed() || l.mayRead(s) || !s.isHolding() && (s.readPos.batch != nil || s.isQuiescing(l.now)):
+		case !s.cannotBeServed() || l.mayRead(s) || !s.isHolding() && (s.batch != nil || s.isQuiescing(l.now)):
 			excess -= heldBytes(s) // it is about to continue
 		case heldBytes(s) > 0:
 			candidates = append(candidates, s)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"runtime"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -62,7 +63,7 @@ type loop struct {
 	outputBytes   int // bytes of replies buffered for clients
 	logLimit      loglimit.Limit
 	numSessions   int
-	numRelays     int
+	relays        map[int]*relay // by each of their two descriptors
 	draining      bool
 	drainDeadline instant     // when the drain closes all remaining sessions
 	toUnblock     []*session  // blocked sessions that need a CLIENT UNBLOCK
@@ -78,13 +79,12 @@ type loop struct {
 	stopped bool
 }
 
-// fdSlot records the owner of a file descriptor: a session, an upstream or a relay. gen
+// fdSlot records the owner of a file descriptor: a session, an upstream, or neither for a relay. gen
 // distinguishes it from earlier owners of the same number.
 type fdSlot struct {
 	gen      uint32
 	session  *session
 	upstream *upstream
-	relay    *relay
 }
 
 func newLoop(p *Proxy, numLoops int) (*loop, error) {
@@ -97,7 +97,7 @@ func newLoop(p *Proxy, numLoops int) (*loop, error) {
 		poller.Close()
 		return nil, err
 	}
-	l := &loop{proxy: p, log: p.log, poller: poller, wakeFD: wakeFD, buf: make([]byte, readBufferSize), writeBuf: make([]byte, 0, writeBufferSize)}
+	l := &loop{relays: map[int]*relay{}, proxy: p, log: p.log, poller: poller, wakeFD: wakeFD, buf: make([]byte, readBufferSize), writeBuf: make([]byte, 0, writeBufferSize)}
 	for _, m := range p.masters {
 		ctx, cancel := context.WithCancel(context.Background())
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
@@ -136,7 +136,7 @@ func (l *loop) post(task func(*loop)) bool {
 // posted tasks, deferred reads, the tick if it is due, and the writes queued during the round.
 func (l *loop) run() {
 	defer l.shutdown()
-	for !l.draining || l.numSessions+l.numRelays > 0 || l.activeDials > 0 {
+	for !l.draining || l.numSessions+len(l.relays) > 0 || l.activeDials > 0 {
 		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.readQueue) == 0))
 		if len(l.flushQueue) > 0 {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write
@@ -202,8 +202,8 @@ func (l *loop) dispatch(fd int, gen uint32, ev uint32) {
 		l.onClientEvent(slot.session, ev)
 	case slot.upstream != nil:
 		l.onUpstreamEvent(slot.upstream, ev)
-	case slot.relay != nil:
-		l.onRelayEvent(slot.relay, fd, ev)
+	case l.relays[fd] != nil:
+		l.onRelayEvent(l.relays[fd], fd, ev)
 	}
 }
 
@@ -246,9 +246,10 @@ func (l *loop) shutdown() {
 
 // registerFD records the owner of a descriptor and watches it for events.
 func (l *loop) registerFD(fd int, s *session, u *upstream) (gen uint32, err error) {
-	if fd >= len(l.slots) {
-		l.slots = append(l.slots, make([]fdSlot, fd+1-len(l.slots))...)
+	if fd >= cap(l.slots) {
+		l.slots = slices.Grow(l.slots, 2*fd+1) // in large steps, which leave less garbage
 	}
+	l.slots = l.slots[:max(len(l.slots), fd+1)]
 	slot := &l.slots[fd]
 	slot.gen++
 	slot.session, slot.upstream = s, u

@@ -29,7 +29,7 @@ var sessionChecks = [...]func(*loop, *session) error{
 }
 
 func (l *loop) checkSession(fd int, s *session) error {
-	if s.fd != fd || l.slots[fd].upstream != nil || l.slots[fd].relay != nil {
+	if s.fd != fd || l.slots[fd].upstream != nil || l.relays[fd] != nil {
 		return fmt.Errorf("descriptors: the session is in slot %d, which is not its own", fd)
 	}
 	for _, check := range sessionChecks {
@@ -189,7 +189,7 @@ func (l *loop) checkOutput(s *session) error {
 
 // checkReadBatch checks that the batch that a session waits for is in flight.
 func (l *loop) checkReadBatch(s *session) error {
-	b := s.readPos.batch
+	b := s.batch
 	if b == nil {
 		return nil
 	}

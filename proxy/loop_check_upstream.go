@@ -10,7 +10,7 @@ import (
 // leaked descriptor.
 func (l *loop) checkUpstream(fd int, u *upstream) error {
 	switch {
-	case u.fd != fd || l.slots[fd].relay != nil:
+	case u.fd != fd || l.relays[fd] != nil:
 		return fmt.Errorf("descriptors: the upstream is in slot %d, which is not its own", fd)
 	case (u.shared != nil) != (u.role == roleShared) || (u.replica != nil) != (u.role == roleReplica) || (u.control != nil) != (u.role == roleControl):
 		return errors.New("role: the upstream's fields belong to another role")
@@ -149,7 +149,7 @@ func (l *loop) checkReplicaConn(u *upstream) error {
 		return errors.New("replica reads: an open connection is not in use")
 	}
 	for _, b := range r.inFlight.items() {
-		if b != nil && (b.replica != r || b.answered >= b.count || b.session != nil && b.session.readPos.batch != b) {
+		if b != nil && (b.replica != r || b.answered >= b.count || b.session != nil && b.session.batch != b) {
 			return errors.New("replica reads: a batch in flight is complete, or its session does not wait for it")
 		}
 	}

@@ -301,7 +301,7 @@ func (l *loop) resumeAnswered(r *replicaConn, position replication.Position) {
 		if l.recycleBatch(b); s == nil {
 			continue
 		}
-		s.readPos = readPosition{Position: position, observedAt: l.now}
+		*s.readPos, s.batch = readPosition{Position: position, observedAt: l.now}, nil
 		l.sendSyntheticReplies(s)
 	}
 	r.answered = r.answered[:0]
@@ -329,12 +329,12 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	following := s.in.buf
 	s.in.buf = append(l.buffers.appendTo(nil, b.unanswered()), following...)
 	l.buffers.put(following)
-	b.session, s.readPos.batch = nil, nil
+	b.session, s.batch = nil, nil
 	switch {
 	case toMaster:
-		s.readPos = readPosition{Position: replication.Unknown}
+		*s.readPos = readPosition{Position: replication.Unknown}
 	case b.answered > 0 && !b.replica.allowStale: // the delivered replies may be newer than the client's previous position
-		s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now}
+		*s.readPos = readPosition{Position: b.replica.replInfo.PositionAfterRead(), observedAt: l.now}
 	}
 	l.updateRetainedBytes(s)
 	if s.phase != phaseClosed && !s.backend.view.Serving() && b.answered == 0 {
@@ -345,8 +345,8 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 
 // abandonBatch records that the client is no longer waiting for its batch.
 func (l *loop) abandonBatch(s *session) {
-	if b := s.readPos.batch; b != nil {
-		b.session, s.readPos.batch = nil, nil
+	if b := s.batch; b != nil {
+		b.session, s.batch = nil, nil
 		l.unthrottle(b.replica.upstream) // it may have been throttled for this client
 	}
 }

@@ -24,9 +24,8 @@ import (
 // readPosition is the session state that decides whether a replica may serve a client.
 type readPosition struct {
 	replication.Position
-	observedAt  instant    // when the position was recorded
-	batch       *readBatch // the batch in flight to a replica, or nil
-	wantsOffset bool       // query the master for the position, so that the next read can use a replica
+	observedAt  instant // when the position was recorded
+	wantsOffset bool    // query the master for the position, so that the next read can use a replica
 }
 
 // readBatch is a group of commands from one client that is in flight to a replica.
@@ -93,7 +92,7 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 		batch.startedAt = l.now
 	}
 	*b = batch
-	s.readPos.batch = b
+	s.batch = b
 	l.startStopwatch(s)
 	l.markSent(s)
 	if s.phase == phaseWaiting || s.phase == phaseDialing {
@@ -305,7 +304,7 @@ func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
 		l.logOffsetUnknown(u.backend, u.view.Master, reply)
 		return
 	}
-	if s.pending == nil || s.pending.Empty() {
+	if s.pending.Empty() && s.readPos != nil {
 		s.readPos.Position, s.readPos.observedAt = info.Position, l.now
 	}
 	if u.usable() && u.view == u.backend.view {

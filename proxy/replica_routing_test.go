@@ -388,7 +388,7 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
 				b := &readBatch{session: s, replica: &replicaConn{replInfo: replication.Info{Position: replication.Position{ID: 1, Offset: 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
-				s.readPos = readPosition{Position: replication.Position{ID: 1, Offset: 900}, batch: b}
+				*s.readPos, s.batch = readPosition{Position: replication.Position{ID: 1, Offset: 900}}, b
 				if l.requeueBatch(b, false); s.readPos.Position != replication.Unknown {
 					t.Errorf("read position = %+v, want unknown", s.readPos.Position)
 				}

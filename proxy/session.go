@@ -24,20 +24,21 @@ type session struct {
 	state    *command.State  // connection state set by commands; nil if there is none yet
 	pending  *inflight.Queue // accepted, unanswered commands; nil if there are none
 	upstream *upstream
+	batch    *readBatch // reads in flight to a replica, or nil
 
 	phase   phase
 	pin     pinState   // why it has an exclusive upstream
 	auth    authState  // whether it may send commands
 	closure closeState // closing, draining and handover
 
-	in         clientInput  // input that is not accepted yet
-	out        clientOutput // replies to the client
-	lastSend   sendState    // what was last written to a node
-	wait       waitState    // waiting for an upstream
-	membership membership   // membership of a shared upstream
-	readPos    readPosition // consistency state for replica reads
-	stats      sessionStats // statistics for the status page
-	stopwatch  stopwatch    // measures the latency of one command
+	in         clientInput   // input that is not accepted yet
+	out        clientOutput  // replies to the client
+	lastSend   sendState     // what was last written to a node
+	wait       waitState     // waiting for an upstream
+	membership membership    // membership of a shared upstream
+	readPos    *readPosition // nil unless its listener reads from replicas
+	stats      sessionStats  // statistics for the status page
+	stopwatch  stopwatch     // measures the latency of one command
 
 	traffic *trafficCounters // the counters of its listener
 	extra   *extraState      // nil until needed; see extras
@@ -175,8 +176,11 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 	if !lis.shared {
 		s.pin.reason = command.PinMode
 	}
-	if lis.cfg.Consistency == config.BySession {
-		s.readPos.Position = replication.Unknown // it may have learned of other clients' writes by other means
+	if lis.readsReplicas {
+		s.readPos = &readPosition{}
+		if lis.cfg.Consistency == config.BySession {
+			s.readPos.Position = replication.Unknown // it may have learned of other clients' writes by other means
+		}
 	}
 	s.setAuthenticated(lis.cfg.Password == "")
 	if _, err := l.registerFD(conn.fd, s, nil); err != nil {

@@ -97,7 +97,7 @@ func (l *loop) flushClient(s *session) {
 		return
 	}
 	s.out.buf = l.buffers.put(s.out.buf)
-	if b := s.readPos.batch; b != nil {
+	if b := s.batch; b != nil {
 		l.unthrottle(b.replica.upstream)
 	}
 	l.wake(s)

@@ -39,7 +39,7 @@ const (
 // outstanding returns what is unfinished for the session.
 func (s *session) outstanding() outstanding {
 	return outAtMaster.when(s.pending != nil) |
-		outAtReplica.when(s.readPos.batch != nil) |
+		outAtReplica.when(s.batch != nil) |
 		outUnconfirmed.when(s.out.unconfirmed != nil) |
 		outUnread.when(len(s.out.buf) > 0) |
 		outInput.when(len(s.in.buf) > 0 || s.in.mayHaveMore) |

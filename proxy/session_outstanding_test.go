@@ -14,7 +14,7 @@ func TestMasksDecideOnEveryBit(t *testing.T) {
 		set     func(*session)
 	}{
 		outAtMaster:    {".x.xxx.", func(s *session) { s.pending = &inflight.Queue{} }},
-		outAtReplica:   {".xxxx.x", func(s *session) { s.readPos.batch = &readBatch{} }},
+		outAtReplica:   {".xxxx.x", func(s *session) { s.batch = &readBatch{} }},
 		outUnconfirmed: {"xx....x", func(s *session) { s.out.unconfirmed = &unconfirmedReplies{} }},
 		outUnread:      {"x......", func(s *session) { s.out.buf = []byte("+") }},
 		outInput:       {"...x...", func(s *session) { s.in.mayHaveMore = true }},

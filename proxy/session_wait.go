@@ -37,7 +37,7 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 		return waitInput, 0
 	case s.closure.closing || s.phase == phaseClosed:
 		return waitClient, 0
-	case s.readPos.batch != nil:
+	case s.batch != nil:
 		return waitReplica, 0
 	case s.phase == phaseRetryWait:
 		return waitRetry, l.now

@@ -127,7 +127,7 @@ func clientStats(s *session, now instant) ClientStats {
 
 // oldestCommand returns the client's oldest command in flight, or nil.
 func (s *session) oldestCommand() []byte {
-	if b := s.readPos.batch; b != nil {
+	if b := s.batch; b != nil {
 		cmds := b.unanswered()
 		n, _, _ := new(resp.Request).Scan(cmds)
 		return cmds[:n]
