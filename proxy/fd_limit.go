@@ -263,7 +263,7 @@ func (l *loop) onFDExhausted(req dialRequest) {
 		if s.pin.reason != command.PinSubscribe && l.now.Sub(instant(l.proxy.fds.lastReturnedAt.Load())) < fdWaitTimeout {
 			limit = fdBusyWaitTimeout
 		}
-		if l.now.Sub(s.wait.since) >= limit && l.now.Sub(instantOf(req.view.Since)) >= limit {
+		if (s.isHolding() || !s.wait.woken) && l.now.Sub(s.wait.since) >= limit && l.now.Sub(instantOf(req.view.Since)) >= limit {
 			overdue = s
 		}
 	}

@@ -2,7 +2,9 @@ package proxy
 
 import (
 	"testing"
+	"time"
 
+	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
 )
 
@@ -32,4 +34,27 @@ func TestSpareIsLabeledWithoutCommand(t *testing.T) {
 		env.runOnLoop(loop0, func(l *loop) { shares = l.onlySession().pin.reason == command.PinNone })
 		return shares
 	})
+}
+
+// Otherwise the bytes would become part of the next client's reply.
+func TestSpareIsClosedAfterPartOfStrayReply(t *testing.T) {
+	skipUnlessShared(t)
+	env, a, _ := newTwoNodeEnv(t)
+	a.Handle("GET", redistest.Raw("$5\r\nab"))
+	bystander, c := env.dial(), env.dial()
+	bystander.doExpect(ok, "SET", "k", "v")
+	c.doExpect(ok, "MULTI")
+	c.doExpect(ok, "DISCARD")
+	eventually(t, "a spare", func() bool { return env.numSpares() == 1 })
+	var spare *upstream
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		spare = l.backends[0].spares.upstreams[0]
+		spare.idleSince = l.now.Add(time.Hour)
+		l.submit(spare, command.Encode("GET", "x"))
+	})
+	eventually(t, "the spare to be closed", func() (closed bool) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) { closed = !l.ownsUpstream(spare) })
+		return closed
+	})
+	c.doExpect(ok, "MULTI")
 }

@@ -203,7 +203,6 @@ func (l *loop) sendToBatch(b *readBatch, replies []byte) {
 // afterReplicaReplies keeps a slow client from delaying others. Between two replies, the rest of its
 // batch is requeued for an exclusive upstream to the master.
 func (l *loop) afterReplicaReplies(r *replicaConn) {
-	r.upstream.lastProgressAt = l.now
 	switch b := r.current(); {
 	case b == nil || b.session == nil || !l.isSlowClient(b.session):
 	case r.upstream.streamMode == streamNone:

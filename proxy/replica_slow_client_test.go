@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -65,4 +66,23 @@ func TestMovingPushDoesNotSplitReplicaReply(t *testing.T) {
 	done := env.startDrain()
 	c.expect(bulk(strings.Repeat("\x00", largeValueSize)))
 	env.waitForDrain(done)
+}
+
+// Other clients must not be queued behind a slow one, because its whole reply would then be buffered.
+func TestThrottledReplicaIsAvoided(t *testing.T) {
+	c := redistest.New(t, redistest.Options{Replicas: 1})
+	env := newReplicaReadsEnv(t, c)
+	const large = 8 << 20
+	env.doOnNode(c.Nodes[0], "SETRANGE", "large", large-1, "x")
+	eventually(t, "the replica to have the large value", func() bool { return env.doOnNode(c.Nodes[1], "STRLEN", "large") == int64(large) })
+	slow := env.writeAndAwaitReplicaRead("k", "v")
+	slow.sendCommand("GETRANGE", "large", "0", "-1")
+	eventually(t, "the throttled connection to be avoided", func() (avoided bool) {
+		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+			l.tick()
+			avoided = slices.ContainsFunc(l.watched, func(u *upstream) bool { return u.role == roleReplica && u.throttled && !u.replica.isReady(l.now) })
+		})
+		return avoided
+	})
+	slow.close()
 }

@@ -28,7 +28,7 @@ func (l *loop) wakeAll(reason waitReason) {
 // advance does what the session can do now, and records what it waits for next. It overwrites
 // loop.buf, so handlers call wake instead.
 func (l *loop) advance(s *session) {
-	if u := s.upstream; u != nil && u.readPending {
+	if u := s.upstream; u.isExclusive() && u.readPending {
 		l.readUpstream(u)
 	}
 	if s.isHolding() && s.backend.view.Serving() { // the hold may be over, and later commands have their own

@@ -74,7 +74,7 @@ func (l *loop) onClientEvent(s *session, ev uint32) {
 
 // readInput handles the client's buffered input and then one more read, unless it is blocked.
 func (l *loop) readInput(s *session) {
-	if s.listener.readsReplicas && s.canReadWithoutMaster() {
+	if s.canReadWithoutMaster() && s.in.hasMore() {
 		l.replicaPoolFor(s) // connects to the replicas that blockedOn considers
 	}
 	if s.in.hasUnparsed() && l.mayRead(s) {

@@ -100,6 +100,7 @@ func (l *loop) flushClient(s *session) {
 	if b := s.batch; b != nil {
 		l.unthrottle(b.replica.upstream)
 	}
+	l.unthrottle(s.upstream)
 	l.wake(s)
 	l.closeIfFlushed(s)
 }

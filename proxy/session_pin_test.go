@@ -482,3 +482,14 @@ func TestUserWithoutCommandTableUsesExclusiveUpstreams(t *testing.T) {
 	a.doExpect(integer(1), "LPUSH", "q", "x")
 	b.expect(array(bulk("q"), bulk("x")))
 }
+
+// A pinned session that has lost its upstream must request one for a command that is streamed.
+func TestLargeCommandOfPinnedSessionAfterFailover(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	c := env.dial()
+	c.doExpect(ok, "WATCH", "k")
+	env.switchMaster(two.Addr)
+	env.waitForViewApplied()
+	c.doExpect(ok, "SET", "k", strings.Repeat("x", 1<<20))
+}

@@ -68,6 +68,8 @@ func (s *session) awaitsOnlyInput() bool {
 	switch {
 	case s.in.hasMore():
 		return false
+	case s.phase == phaseAttached && s.upstream.isExclusive() && s.upstream.state == upstreamSuspended:
+		return !s.has(outAtMaster | outHalfReply) // the next View decides about its upstream
 	case s.phase == phaseAttached:
 		return s.upstream.usable() && !s.pending.HasRetries()
 	}
@@ -84,7 +86,7 @@ func (l *loop) needsUpstream(s *session) bool {
 	case s.has(outAbort) || s.in.partial == partialDiscarded || !s.auth.authenticated: // holdfast answers or discards the input
 		return false
 	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.backend.view.Serving():
-		return s.needsAuthProbe() // the next command decides which upstream it needs, if any
+		return s.needsAuthProbe() || s.in.partial == partialDeferred // otherwise the next command decides which upstream it needs, if any
 	}
 	return !l.canServeWithoutMaster(s)
 }

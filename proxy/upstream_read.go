@@ -159,6 +159,7 @@ func (l *loop) handleReplies(u *upstream, data []byte, scanned int) {
 	case u.isShared() && (!u.usable() || len(u.shared.members) == 0 || u.shared.leaseFor != nil):
 		l.scheduleFlush(u)
 	case u.role == roleReplica:
+		u.lastProgressAt = l.now
 		l.afterReplicaReplies(u.replica)
 	}
 }
@@ -219,6 +220,8 @@ func (l *loop) handleSessionReply(u *upstream, in *replyBuffer) bool {
 func (l *loop) handlePartialReply(u *upstream, in *replyBuffer) {
 	partial := in.reply()
 	switch {
+	case u.role == roleSpare:
+		l.onUpstreamLost(u, reasonStrayReply)
 	case u.streamMode == streamNone && len(partial) <= maxBufferedReply:
 		u.in = l.buffers.appendTo(u.in, partial)
 	case u.role == roleReplica:

@@ -202,7 +202,7 @@ func (q *Queue) CanReroute(t *command.Table) bool {
 		switch e.Fate(cmd, Evidence{Table: t}) {
 		case Keep, Drop:
 		case Resend, Reissue:
-			if e.Kind == command.Script || e.Kind == command.Plain && (e.Flags != 0 || route.Pauses || route.Kills) {
+			if !e.Kind.Resendable(cmd) && (e.Kind != command.Plain || e.Flags != 0 || route.Pauses || route.Kills) {
 				return false
 			}
 		default:
