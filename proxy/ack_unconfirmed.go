@@ -61,7 +61,7 @@ func (l *loop) bufferUnconfirmed(s *session, reply []byte) {
 	}
 	acks := s.ackTracker()
 	if s.out.unconfirmed == nil {
-		s.out.unconfirmed = l.buffers.getUnconfirmed()
+		s.out.unconfirmed = popOrNew(&l.buffers.unconfirmed)
 		acks.sessions = append(acks.sessions, s)
 	}
 	q := s.out.unconfirmed

@@ -157,7 +157,11 @@ func (l *loop) onSharedDialed(req dialRequest, c *connect.Conn, err error) {
 		l.completeAuthProbe(u, c.LoginRequired)
 	case c.LoginRequired:
 		l.closeUpstream(u)
-		l.requireLoginOfWaiters(pool)
+		for _, s := range req.takeWaiters() { // they are anonymous, and must log in first
+			if s.auth.access != accessOpen || !l.onLoginRevoked(s) {
+				l.resumeAfterAuthProbe(s, true)
+			}
+		}
 	default:
 		l.addToSharedPool(pool, u)
 	}
@@ -192,20 +196,6 @@ func (l *loop) retryWaiters(pool *sharedPool) {
 	}
 }
 
-// requireLoginOfWaiters handles anonymous sessions that are waiting for an upstream when the node
-// starts to require a login. They must log in first.
-func (l *loop) requireLoginOfWaiters(pool *sharedPool) {
-	waiters := pool.waiters
-	pool.waiters = nil
-	for _, s := range waiters {
-		if s.wait.pool == pool && s.phase == phaseWaiting {
-			if s.wait.pool = nil; s.auth.access != accessOpen || !l.onLoginRevoked(s) {
-				l.resumeAfterAuthProbe(s, true)
-			}
-		}
-	}
-}
-
 // onExclusiveDialed handles the result of a dial for one session. The connection is closed if the
 // session no longer needs it.
 func (l *loop) onExclusiveDialed(req dialRequest, c *connect.Conn, err error) {
@@ -217,8 +207,7 @@ func (l *loop) onExclusiveDialed(req dialRequest, c *connect.Conn, err error) {
 	switch {
 	case err != nil:
 		l.onDialError(req, err)
-	case req.view != req.backend.master.tracker.View():
-		l.tryAttach(s)
+	case req.view != req.backend.master.tracker.View(): // onView will follow
 	case req.backend.master.hasReservedSlot(l.now): // leave the slot to a shared upstream
 	case c.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
 	default:

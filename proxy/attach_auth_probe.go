@@ -91,7 +91,7 @@ func (l *loop) sendAuthProbe(backend *backend) {
 
 // findAnonymous returns a spare that has no login, or nil.
 func (p *sparePool) findAnonymous() *upstream {
-	for _, u := range p.upstreams {
+	for _, u := range *p {
 		if u.key.user == "" && u.key.pass == "" && !u.key.certLogin && !u.irreplaceable {
 			return u
 		}

@@ -47,9 +47,10 @@ func (s *session) hasReconnectPriority() bool {
 }
 
 // priorityReconnectDone records that one prioritized session was attached or refused, or that one
-// loop has added all of its sessions. The last call resumes the other clients in all loops.
+// loop has added all of its sessions. The last call resumes the other clients in all loops. pr
+// may be nil.
 func (l *loop) priorityReconnectDone(pr *priorityReconnect, m *master) {
-	if pr.remaining.Add(-1) != 0 {
+	if pr == nil || pr.remaining.Add(-1) != 0 {
 		return
 	}
 	for _, other := range l.proxy.loops {

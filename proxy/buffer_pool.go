@@ -20,10 +20,6 @@ const (
 	smallBufferSize     = 4 << 10
 )
 
-func (bp *bufferPool) getPending() *inflight.Queue { return popOrNew(&bp.pending) }
-
-func (bp *bufferPool) getUnconfirmed() *unconfirmedReplies { return popOrNew(&bp.unconfirmed) }
-
 // popOrNew pops a value from a free list, or allocates one if the list is empty.
 func popOrNew[T any](freeList *[]*T) *T {
 	last := len(*freeList) - 1

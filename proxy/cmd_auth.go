@@ -46,12 +46,11 @@ func (l *loop) handleUnauthenticated(s *session, k command.Kind, frame []byte) b
 // replyToAuth answers a command locally. The session must have no pending commands. It returns
 // false if the session is closed.
 func (l *loop) replyToAuth(s *session, text string) bool {
-	s.countAccepted(1)
-	if text[0] == '-' {
-		s.backend.countRefused(s, refusedAuth)
-	} else {
-		s.backend.countAnswered(s, 1)
+	if text[0] != '-' {
+		return l.replyAsServer(s, text)
 	}
+	s.countAccepted(1)
+	s.backend.countRefused(s, refusedAuth)
 	return l.sendLocalReply(s, text)
 }
 

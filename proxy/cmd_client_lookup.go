@@ -112,7 +112,7 @@ func (l *loop) resolveClientIDs(s *session, frame []byte) (cmd []byte, killsSelf
 		l.startClientLookup(s, ids, needsExclusive)
 	}
 	if s.pending != nil || s.extras().lookup.pendingLoops > 0 {
-		s.in.stall()
+		s.in.stalled = true
 		return nil, false
 	}
 	s.extras().lookup.used = true

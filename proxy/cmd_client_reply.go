@@ -67,7 +67,6 @@ func (l *loop) handleClientReply(s *session, frame []byte) (handled, ok bool) {
 			return true, false
 		case s.state.InMulti():
 			// The command would run in the middle of EXEC and truncate its reply.
-			s.countAccepted(1)
 			l.replySynthetic(s, inflight.ReplyClientReplyInMulti)
 			return true, true
 		}
@@ -99,7 +98,7 @@ func (l *loop) handleEmptyRequest(s *session) bool {
 		return true
 	}
 	if s.pending.Last().Kind == command.ClientReply {
-		s.in.stall()
+		s.in.stalled = true
 		return false
 	}
 	return true

@@ -83,7 +83,7 @@ func (l *loop) switchPool(s *session, target poolKey, k command.Kind, cmd []byte
 	l.detach(s)
 	s.membership.targetKey, s.membership.lane = &target, laneDefault
 	l.enqueue(s, k, cmd)
-	s.in.stall() // the reply determines the pool for the following commands
+	s.in.stalled = true // the reply determines the pool for the following commands
 	l.requestUpstream(s)
 	return s.phase != phaseClosed
 }

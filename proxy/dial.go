@@ -3,6 +3,7 @@ package proxy
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"holdfast/config"
 	"holdfast/node"
@@ -44,6 +45,22 @@ func (req *dialRequest) servesAnyClient() bool {
 // stillWanted reports whether the session is still waiting for this dial.
 func (req *dialRequest) stillWanted() bool {
 	return req.session.phase == phaseDialing && req.seq == req.session.wait.dialSeq
+}
+
+// takeWaiters returns the sessions that are waiting for the dial, and removes them from its pool.
+func (req *dialRequest) takeWaiters() []*session {
+	if req.pool == nil {
+		return []*session{req.session}
+	}
+	waiters := slices.DeleteFunc(req.pool.waiters, func(s *session) bool {
+		if s.wait.pool != req.pool {
+			return true
+		}
+		s.wait.pool = nil
+		return s.phase != phaseWaiting
+	})
+	req.pool.waiters = nil
+	return waiters
 }
 
 // replayPlans returns the plans for restoring a client's state on a new connection. The primary
@@ -110,10 +127,7 @@ func (l *loop) startQueuedDials() {
 			req.pool.dialing = false
 			l.retryWaiters(req.pool)
 		case req.session != nil && !req.stillWanted():
-			l.finishPriorityDial(req)
-		case req.session != nil && req.view != req.backend.view:
-			l.setPhase(req.session, phaseWaiting)
-			l.tryAttach(req.session)
+			l.priorityReconnectDone(req.priority, req.backend.master)
 		case !l.reserveFD(req):
 			l.activeDials++
 			l.post(func(l *loop) { l.onDialed(req, &connect.Conn{FD: -1}, errFDLimit) })
@@ -145,7 +159,7 @@ func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 		l.onSharedDialed(req, c, err)
 	case roleExclusive:
 		l.onExclusiveDialed(req, c, err)
-		l.finishPriorityDial(req)
+		l.priorityReconnectDone(req.priority, req.backend.master)
 	}
 	if c.FD >= 0 {
 		sys.Close(c.FD)
@@ -154,14 +168,6 @@ func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 		l.proxy.fds.dialing.Add(-1)
 	}
 	l.startQueuedDials()
-}
-
-// finishPriorityDial records that a session's dial has finished, if it was part of a priority
-// reconnect.
-func (l *loop) finishPriorityDial(req dialRequest) {
-	if req.priority != nil {
-		l.priorityReconnectDone(req.priority, req.backend.master)
-	}
 }
 
 // onDialError handles a failed dial. The session goes back to waiting, or is closed if the error is
@@ -173,12 +179,7 @@ func (l *loop) onDialError(req dialRequest, err error) {
 		l.onReplayError(req, replayErr)
 		return
 	}
-	switch {
-	case req.view == req.backend.view && req.ctx.Err() == nil:
-	case req.session != nil:
-		l.tryAttach(req.session)
-		return
-	default:
+	if req.view != req.backend.view { // onView has made an exclusive dial unwanted, so this one is for a pool
 		l.retryWaiters(req.pool)
 		return
 	}
@@ -189,7 +190,10 @@ func (l *loop) onDialError(req dialRequest, err error) {
 	var busy *connect.BusyError
 	if errors.As(err, &busy) {
 		req.backend.busyReply = busy.Reply
-		l.rejectWaitersAsBusy(req)
+		req.backend.dials.delay(l.now, minBackoff)
+		for _, s := range req.takeWaiters() {
+			l.rejectWaiting(s, inflight.ReplyBusy) // as on a direct connection
+		}
 		return
 	}
 	if req.pool != nil && len(req.pool.upstreams) > 0 {
@@ -211,56 +215,25 @@ func (l *loop) onDialError(req dialRequest, err error) {
 	req.backend.dials.fail(l.now)
 }
 
-// rejectWaitersAsBusy sends the node's BUSY error to the waiting sessions. They would get the same
-// error on a direct connection.
-func (l *loop) rejectWaitersAsBusy(req dialRequest) {
-	req.backend.dials.delay(l.now, minBackoff)
-	waiters := []*session{req.session}
-	if req.pool != nil {
-		waiters, req.pool.waiters = req.pool.waiters, nil
-	}
-	for _, s := range waiters {
-		if s.phase == phaseWaiting && (s == req.session || s.wait.pool == req.pool) {
-			s.wait.pool = nil
-			l.rejectWaiting(s, inflight.ReplyBusy)
-		}
-	}
-}
-
 // onReplayError closes the clients whose login or state the node refused on a new upstream. A
 // client that only tried to select a database gets the node's error instead.
 func (l *loop) onReplayError(req dialRequest, replayErr *connect.ReplayError) {
-	closeClient := func(s *session) {
+	for _, s := range req.takeWaiters() {
+		isSelect := req.pool != nil && replayErr.Step == "SELECT"
 		switch {
-		case replayErr.Step == "login" && l.onLoginRevoked(s):
-			return
-		case replayErr.Step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
-			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
-			return
-		}
-		l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
-			Msg("closed a client because the node refused its login or connection state on a new connection")
-		l.closeAfterFlush(s, closeLoginRefused)
-	}
-	if req.session != nil {
-		closeClient(req.session)
-		return
-	}
-	waiters := req.pool.waiters
-	req.pool.waiters = nil
-	for _, s := range waiters {
-		if s.wait.pool != req.pool || s.phase != phaseWaiting {
-			continue
-		}
-		switch s.wait.pool = nil; {
-		case replayErr.Step != "SELECT":
-			closeClient(s)
-		case s.membership.targetKey != nil && s.pending.Current().Kind == command.Select:
+		case isSelect && s.membership.targetKey != nil && s.pending.Current().Kind == command.Select:
 			l.refuseSelect(s, replayErr.Reply)
-		default: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
+		case isSelect: // the client may have selected the database under an earlier login, which only an exclusive upstream can replay
 			s.membership.targetKey = nil
 			s.pinPermanently(command.PinLogin)
 			l.tryAttach(s)
+		case replayErr.Step == "login" && l.onLoginRevoked(s):
+		case replayErr.Step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
+			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
+		default:
+			l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
+				Msg("closed a client because the node refused its login or connection state on a new connection")
+			l.closeAfterFlush(s, closeLoginRefused)
 		}
 	}
 }

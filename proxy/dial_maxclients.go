@@ -33,7 +33,7 @@ func (l *loop) onNodeFull(req dialRequest) {
 // or the upstream of a blocked client. As a last resort it closes a client that receives pushes,
 // which would otherwise miss messages without noticing.
 func (l *loop) freeNodeSlot(backend *backend) bool {
-	if len(backend.spares.upstreams) > 0 {
+	if len(backend.spares) > 0 {
 		l.pruneSpares(backend, true)
 		return true
 	}

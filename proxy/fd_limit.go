@@ -3,6 +3,7 @@ package proxy
 import (
 	"errors"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -205,7 +206,7 @@ func (l *loop) reserveFD(req dialRequest) bool {
 	p.fds.dialing.Add(1)
 	var fits bool
 	switch s := req.session; {
-	case req.control != nil, req.pool != nil && !req.pool.hasUsableUpstream(), s != nil && !s.listener.shared:
+	case req.control != nil, req.pool != nil && !slices.ContainsFunc(req.pool.upstreams, (*upstream).usable), s != nil && !s.listener.shared:
 		fits = p.fds.numOpen() <= b.total
 	case s == nil || !longLivedPins[s.pin.reason] || s.state.ReceivesPushes() || req.priority != nil:
 		fits = p.fds.numCommitted() <= b.shortLived
@@ -219,16 +220,6 @@ func (l *loop) reserveFD(req dialRequest) bool {
 	return fits
 }
 
-// hasUsableUpstream reports whether the pool has an upstream that accepts commands.
-func (pool *sharedPool) hasUsableUpstream() bool {
-	for _, u := range pool.upstreams {
-		if u.usable() {
-			return true
-		}
-	}
-	return false
-}
-
 // closeSpares makes all loops close their spares, at most once per tick.
 func (f *fdAccounting) closeSpares(now instant) {
 	if last := f.sparesClosedAt.Load(); now.Sub(instant(last)).Abs() < tickInterval || !f.sparesClosedAt.CompareAndSwap(last, int64(now)) {
@@ -237,7 +228,7 @@ func (f *fdAccounting) closeSpares(now instant) {
 	for _, l := range f.proxy.loops {
 		l.post(func(l *loop) {
 			for _, backend := range l.backends {
-				for _, u := range backend.spares.upstreams {
+				for _, u := range backend.spares {
 					u.idleSince = 0
 				}
 				l.pruneSpares(backend, false)
@@ -249,15 +240,8 @@ func (f *fdAccounting) closeSpares(now instant) {
 // onFDExhausted handles a dial that got no descriptor. Its clients retry later. If any have waited
 // too long, one of them is closed, which frees a descriptor for the others.
 func (l *loop) onFDExhausted(req dialRequest) {
-	waiters := []*session{req.session}
-	if req.pool != nil {
-		waiters = req.pool.waiters
-	}
 	var overdue *session
-	for _, s := range waiters {
-		if s.phase != phaseWaiting || s != req.session && s.wait.pool != req.pool {
-			continue
-		}
+	for _, s := range req.takeWaiters() {
 		s.wait.retry.delay(l.now, fdRetryInterval)
 		limit := fdWaitTimeout
 		if s.pin.reason != command.PinSubscribe && l.now.Sub(instant(l.proxy.fds.lastReturnedAt.Load())) < fdWaitTimeout {
@@ -271,7 +255,6 @@ func (l *loop) onFDExhausted(req dialRequest) {
 		l.proxy.rejectedClients.Add(1)
 		l.rateLimited(logKeyFDLimit, l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
-		s.wait.pool = nil
 		l.sendLocalReply(s, textMaxClients)
 		l.closeAfterFlush(s, closeMaxClients)
 	}

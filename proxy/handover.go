@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -218,4 +219,27 @@ func (p *Proxy) findListener(address, master string) *listener {
 		}
 	}
 	return nil
+}
+
+// ServerInfo is the information that a node reported about itself, as passed in a handover.
+type ServerInfo = connect.ServerInfo
+
+// ServerInfos returns the ServerInfo of each master for which it has been loaded, by master name.
+func (p *Proxy) ServerInfos() map[string]ServerInfo {
+	all := map[string]ServerInfo{}
+	for _, m := range p.masters {
+		if info, ok := m.server.Info(); ok {
+			all[m.name] = info
+		}
+	}
+	return all
+}
+
+// InheritServerInfos takes over the ServerInfos of the old process. It must be called before Run.
+func (p *Proxy) InheritServerInfos(all map[string]ServerInfo) {
+	for _, m := range p.masters {
+		if info, ok := all[m.name]; ok {
+			m.server.Inherit(info)
+		}
+	}
 }

@@ -287,10 +287,8 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	if snap.WriteLocation >= snapshot.WroteOnOther {
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: viewOf(snap.WriteTarget, s.backend.view)}, snap.WriteLocation == snapshot.WroteOnBoth
 	}
-	if s.pending != nil || s.state.ReceivesPushes() || snap.Waited > 0 {
-		l.requestUpstream(s)
-	}
 	if snap.Waited > 0 {
+		l.requestUpstream(s)
 		l.startHold(s, l.now.Add(-time.Duration(snap.Waited)))
 	}
 	if l.sendSyntheticReplies(s) {

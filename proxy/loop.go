@@ -291,16 +291,6 @@ func (l *loop) sessionsOf(backend *backend) iter.Seq[*session] {
 	}
 }
 
-// maxSessionBy returns the session for which size is largest, or nil if there are no sessions.
-func (l *loop) maxSessionBy(size func(*session) int) (largest *session) {
-	for s := range l.allSessions() {
-		if largest == nil || size(s) > size(largest) {
-			largest = s
-		}
-	}
-	return largest
-}
-
 // readFrom reads from a peer, decrypting if it uses TLS. full reports that more data may be
 // available for which no event will arrive. At EOF, both n and errno are 0.
 func (l *loop) readFrom(fd int, t *tlsio.Conn, buf []byte) (n int, full bool, errno syscall.Errno) {

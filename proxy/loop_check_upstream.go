@@ -32,7 +32,7 @@ func (l *loop) checkUpstream(fd int, u *upstream) error {
 		return l.checkShared(u)
 	case u.isExclusive():
 		return l.checkExclusiveUpstream(u)
-	case occurrences(u.backend.spares.upstreams, u)+oneIf(u.backend.authProbe.upstream == u) != 1:
+	case occurrences(u.backend.spares, u)+oneIf(u.backend.authProbe.upstream == u) != 1:
 		return errors.New("descriptors: an unused upstream is not listed exactly once as a spare")
 	}
 	return nil
@@ -111,7 +111,7 @@ func (l *loop) checkPools(backend *backend) error {
 			}
 		}
 	}
-	for _, u := range backend.spares.upstreams {
+	for _, u := range backend.spares {
 		if !l.ownsUpstream(u) || u.role != roleSpare || !u.usable() {
 			return errors.New("membership: a spare is closed, in use or not usable")
 		}

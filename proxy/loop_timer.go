@@ -36,7 +36,7 @@ func (l *loop) tick() {
 func (l *loop) tickDelay() (delay time.Duration, ok bool) {
 	delay, soon := spareIdleTimeout, l.draining || l.stalled || l.heldBytes > l.proxy.maxHeldBytes
 	for _, backend := range l.backends {
-		ok = ok || len(backend.spares.upstreams)+len(backend.replicaPools) > 0
+		ok = ok || len(backend.spares)+len(backend.replicaPools) > 0
 		soon = soon || backend.authProbe.upstream != nil
 		for _, acks := range backend.ackTrackers {
 			soon = soon || acks.requestInFlight() || len(acks.sessions) > 0 || acks.shouldPoll(l.now)

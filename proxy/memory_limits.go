@@ -22,11 +22,6 @@ func (l *loop) updateRetainedBytes(s *session) {
 // maxRetainedBytes returns the limit for all sessions of a loop. A single client cannot exceed it.
 func (p *Proxy) maxRetainedBytes() int { return max(p.maxHeldBytes, 4*p.replayBytes+2*readBufferSize) }
 
-// mostRetainedSession returns the session that retains the most memory.
-func (l *loop) mostRetainedSession() *session {
-	return l.maxSessionBy(func(s *session) int { return s.in.retainedBytes })
-}
-
 // Replies are buffered in session.out if the client's socket is full or if they await
 // acknowledgement from replicas. holdfast buffers as little as it can without delaying other
 // clients, and even less when the total is high. Above the limit it closes the clients with the
@@ -84,14 +79,19 @@ func (l *loop) shouldThrottle(u *upstream) bool {
 // events, when no session is being handled.
 func (l *loop) enforceMemoryLimits() {
 	for l.outputBytes > l.proxy.maxOutputBytes {
-		l.closeSession(l.mostBufferedSession(), closeSlowClient)
+		l.closeSession(l.maxSessionBy(func(s *session) int { return s.out.size() }), closeSlowClient)
 	}
 	for l.retainedBytes > l.proxy.maxRetainedBytes() {
-		l.closeSession(l.mostRetainedSession(), closeSlowClient)
+		l.closeSession(l.maxSessionBy(func(s *session) int { return s.in.retainedBytes }), closeSlowClient)
 	}
 }
 
-// mostBufferedSession returns the session with the most buffered output.
-func (l *loop) mostBufferedSession() *session {
-	return l.maxSessionBy(func(s *session) int { return s.out.size() })
+// maxSessionBy returns the session for which size is largest, or nil if there are no sessions.
+func (l *loop) maxSessionBy(size func(*session) int) (largest *session) {
+	for s := range l.allSessions() {
+		if largest == nil || size(s) > size(largest) {
+			largest = s
+		}
+	}
+	return largest
 }

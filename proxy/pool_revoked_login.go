@@ -76,7 +76,7 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 
 // findByLogin returns a spare with the same login as k, preferably one whose whole key matches.
 func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
-	for _, u := range p.upstreams {
+	for _, u := range *p {
 		if u.key == k {
 			return u
 		}

@@ -11,9 +11,7 @@ import (
 // sparePool keeps idle connections whose only state is their key and label (client name and
 // library), so that a session that needs an exclusive upstream does not have to wait for a dial.
 // There is one per master and loop. When a View is superseded, its spares are closed.
-type sparePool struct {
-	upstreams []*upstream // least recently used first
-}
+type sparePool []*upstream // least recently used first
 
 const (
 	maxSpares = 128
@@ -26,7 +24,7 @@ var sharedLabel = command.NameLabel("holdfast")
 
 // find returns a spare with key k, preferably one with the given label.
 func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
-	for _, u := range slices.Backward(p.upstreams) {
+	for _, u := range slices.Backward(*p) {
 		if u.key != k {
 			continue
 		}
@@ -108,29 +106,25 @@ func (l *loop) releaseAsSpare(u *upstream, s *session) {
 func (l *loop) putSpare(u *upstream) {
 	u.endLease()
 	u.role, u.session = roleSpare, nil
-	p := &u.backend.spares
-	if len(p.upstreams) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
+	if len(u.backend.spares) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
 		l.closeUpstream(u)
 		return
 	}
 	u.idleSince, u.stateVersion = l.now, 0
-	p.upstreams = append(p.upstreams, u)
+	u.backend.spares = append(u.backend.spares, u)
 }
 
 func (p *sparePool) remove(u *upstream) {
-	p.upstreams = slices.DeleteFunc(p.upstreams, func(other *upstream) bool { return other == u })
+	*p = slices.DeleteFunc(*p, func(other *upstream) bool { return other == u })
 }
 
 // pruneSpares closes spares that have been idle for spareIdleTimeout, or every spare if all is set.
 func (l *loop) pruneSpares(backend *backend, all bool) {
-	kept := backend.spares.upstreams[:0]
-	for _, u := range backend.spares.upstreams {
-		if all || l.now.Sub(u.idleSince) >= spareIdleTimeout && !l.mustKeepSpare(u) {
+	backend.spares = slices.DeleteFunc(backend.spares, func(u *upstream) bool {
+		expired := all || l.now.Sub(u.idleSince) >= spareIdleTimeout && !l.mustKeepSpare(u)
+		if expired {
 			l.closeUpstream(u)
-			continue
 		}
-		kept = append(kept, u)
-	}
-	clear(backend.spares.upstreams[len(kept):])
-	backend.spares.upstreams = kept
+		return expired
+	})
 }

@@ -48,7 +48,7 @@ func TestSpareIsClosedAfterPartOfStrayReply(t *testing.T) {
 	eventually(t, "a spare", func() bool { return env.numSpares() == 1 })
 	var spare *upstream
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		spare = l.backends[0].spares.upstreams[0]
+		spare = l.backends[0].spares[0]
 		spare.idleSince = l.now.Add(time.Hour)
 		l.submit(spare, command.Encode("GET", "x"))
 	})

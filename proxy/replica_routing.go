@@ -213,10 +213,7 @@ func (l *loop) refreshReplicaPool(s *session, pool *replicaPool, k replicaPoolKe
 	for _, r := range pool.conns {
 		if (r.upstream != nil || r.dialing) && r.masterVersion != s.backend.master.tracker.MasterVersion() {
 			r.eligible = false // it may be older than the new master, which only a new connection checks
-			if r.upstream != nil && r.isIdle() {
-				l.closeUpstream(r.upstream)
-				r.upstream = nil
-			}
+			l.closeIdleReplica(r)
 		}
 		r.lag.Decay()
 		l.pollOffset(r)
@@ -235,13 +232,13 @@ func (pool *replicaPool) updateEligible(backend *backend, k replicaPoolKey) {
 		if !replica.Fit(&k.listener.cfg) || replica.Address == backend.view.Master && backend.master.role == config.RoleMaster {
 			continue
 		}
-		r := pool.findConn(replica.Address)
-		if r == nil {
-			r = &replicaConn{addr: replica.Address, allowStale: k.listener.cfg.Consistency == config.Eventual, counters: backend.master.replicaReadCounters(replica.Address)}
+		i := slices.IndexFunc(pool.conns, func(r *replicaConn) bool { return r.addr == replica.Address })
+		if i < 0 {
+			r := &replicaConn{addr: replica.Address, allowStale: k.listener.cfg.Consistency == config.Eventual, counters: backend.master.replicaReadCounters(replica.Address)}
 			r.preferred = slices.ContainsFunc(k.listener.cfg.Prefer, func(p config.AddressPattern) bool { return p.Matches(replica.Address) })
-			pool.conns = append(pool.conns, r)
+			i, pool.conns = len(pool.conns), append(pool.conns, r)
 		}
-		r.eligible = true
+		pool.conns[i].eligible = true
 	}
 }
 
@@ -252,22 +249,17 @@ func (l *loop) closeIdleReplicaPools(backend *backend) {
 			continue
 		}
 		for _, r := range pool.conns {
-			if r.upstream != nil {
-				l.closeUpstream(r.upstream)
-				r.upstream = nil
-			}
+			l.closeIdleReplica(r)
 		}
 		delete(backend.replicaPools, k)
 	}
 }
 
-func (pool *replicaPool) findConn(addr string) *replicaConn {
-	for _, r := range pool.conns {
-		if r.addr == addr {
-			return r
-		}
+func (l *loop) closeIdleReplica(r *replicaConn) {
+	if r.upstream != nil && r.isIdle() {
+		l.closeUpstream(r.upstream)
+		r.upstream = nil
 	}
-	return nil
 }
 
 // queryMasterOffset queues an offset query to the master after the commands just accepted, if the

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
+	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
@@ -454,4 +455,21 @@ func (s *session) expectsMessages() bool {
 func firstLine(frame []byte) string {
 	line, _, _ := bytes.Cut(frame, []byte("\r\n"))
 	return string(line)
+}
+
+// isUncheckedReplica reports whether u is connected to a replica that could not be checked because
+// neither holdfast nor the client had credentials. Once the client logs in, u is replaced with a
+// checked connection.
+func (u *upstream) isUncheckedReplica() bool {
+	return !u.roleVerified && u.backend.master.role == config.RoleReplica
+}
+
+// replaceIfServerInfoMissing is called after a client's login, and after BUSY or NOSCRIPT. No
+// handshake so far may have been able to load the server info, because all clients log in
+// themselves or the node was busy. The client then moves to a new upstream, whose handshake has its
+// login and tries again.
+func (u *upstream) replaceIfServerInfoMissing() {
+	if s := u.session; !s.auth.needsRoleCheck && s.state.Plain() && !s.pin.unknownState && u.backend.master.server.CanLoad(u.view, sessionKey(s).user) {
+		u.setState(upstreamDraining)
+	}
 }

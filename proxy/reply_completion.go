@@ -120,8 +120,7 @@ func (l *loop) sendRoleCheck(s *session) {
 	if s.state.RESP3() {
 		proto = "3"
 	}
-	s.in.stall()
-	s.pending = l.buffers.getPending()
-	s.pending.Push(inflight.Entry{Kind: command.VerifyRole, Flags: inflight.BlocksPipeline}, command.Encode("HELLO", proto))
+	s.in.stalled = true
+	l.ensurePending(s).Push(inflight.Entry{Kind: command.VerifyRole, Flags: inflight.BlocksPipeline}, command.Encode("HELLO", proto))
 	l.flush(s)
 }

@@ -90,8 +90,10 @@ func refuseReasonOf(r inflight.Reply) refuseReason {
 	return refusedPolicy
 }
 
-// replySynthetic sends a synthetic reply, or queues it behind the session's pending commands.
+// replySynthetic accepts a command and sends a synthetic reply to it, or queues that behind the
+// session's pending commands.
 func (l *loop) replySynthetic(s *session, r inflight.Reply) {
+	s.countAccepted(1)
 	if s.state.InMulti() {
 		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
 		// refused command, so the transaction is replayed, with the refusal, on a new connection.

@@ -51,7 +51,7 @@ func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 		case !l.handleRequest(s, buf[:at]):
 			return buf
 		case s.pending.BlocksPipeline():
-			s.in.stall()
+			s.in.stalled = true
 			return buf[at:]
 		}
 		buf, at = buf[at:], 0
@@ -169,11 +169,9 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 		l.bufferPartial(s, partial)
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
 		s.in.partial = partialDiscarded
-		s.countAccepted(1)
 		l.replySynthetic(s, inflight.ReplyStateTooLarge)
 	case unreplicated:
 		s.in.partial = partialDiscarded
-		s.countAccepted(1)
 		l.replySynthetic(s, inflight.ReplyUnreplicated)
 	default:
 		s.in.partial = partialStreamed
@@ -202,7 +200,7 @@ func (l *loop) bufferPartial(s *session, partial []byte) {
 // command must wait.
 func (l *loop) handleCommand(s *session, frame []byte) bool {
 	if s.in.stalled || s.pending == nil && s.midReply() {
-		s.in.stall()
+		s.in.stalled = true
 		return false
 	}
 	r := s.backend.master.route(frame)
@@ -222,7 +220,6 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		if s.stallIfPending() { // a pending MULTI would make this command part of a transaction
 			return false
 		}
-		s.countAccepted(1)
 		l.replySynthetic(s, inflight.ReplyUnreplicated)
 		return s.phase != phaseClosed
 	}
@@ -260,7 +257,6 @@ func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 		if s.stallIfPending() {
 			return false
 		}
-		s.countAccepted(1)
 		l.replySynthetic(s, inflight.ReplyReplicationDenied)
 		return true
 	case command.Auth, command.Hello, command.Reset:
@@ -351,11 +347,7 @@ func (l *loop) handleQuit(s *session) bool {
 	if s.stallIfPending() {
 		return false
 	}
-	s.countAccepted(1)
-	s.backend.countAnswered(s, 1)
-	if !l.sendLocalReply(s, "+OK\r\n") {
-		return false
-	}
+	l.replyAsServer(s, "+OK\r\n")
 	l.closeAfterFlush(s, closeNone)
 	return false
 }

@@ -274,7 +274,7 @@ func (l *loop) closeIfFlushed(s *session) {
 // ensurePending returns the session's pending queue, which the caller must not leave empty.
 func (l *loop) ensurePending(s *session) *inflight.Queue {
 	if s.pending == nil {
-		s.pending = l.buffers.getPending()
+		s.pending = popOrNew(&l.buffers.pending)
 	}
 	return s.pending
 }

@@ -231,13 +231,9 @@ func (s *session) propagateEOF() {
 	}
 }
 
-// stall makes the client's next command wait until all pending ones are answered.
-func (in *clientInput) stall() { in.stalled = true }
-
-// stallIfPending stalls the session if it has pending commands, and reports whether it has.
+// stallIfPending makes the client's next command wait until all pending ones are answered, and
+// reports whether there are any.
 func (s *session) stallIfPending() bool {
-	if s.pending != nil {
-		s.in.stall()
-	}
+	s.in.stalled = s.in.stalled || s.pending != nil
 	return s.pending != nil
 }

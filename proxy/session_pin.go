@@ -67,7 +67,7 @@ func (l *loop) switchLane(s *session, target lane) bool {
 		}
 		s.membership.lane = target
 	case target > s.membership.lane:
-		s.in.stall()
+		s.in.stalled = true
 		return false
 	}
 	return true

@@ -201,7 +201,7 @@ func TestClientLibrariesAreNotPinned(t *testing.T) {
 // numSpares returns the number of idle upstreams in the first loop.
 func (env *testEnv) numSpares() (n int) {
 	env.t.Helper()
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { n = len(l.backends[0].spares.upstreams) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { n = len(l.backends[0].spares) })
 	return n
 }
 
@@ -221,7 +221,7 @@ func TestSpareIsReused(t *testing.T) {
 		t.Errorf("%d upstreams opened for pins %v, %d spares; want 2 upstreams and 1 spare", st.UpstreamsOpened, st.Pins, env.numSpares())
 	}
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		for _, u := range l.backends[0].spares.upstreams {
+		for _, u := range l.backends[0].spares {
 			u.idleSince = l.now.Add(-2 * spareIdleTimeout)
 		}
 		l.nextTickAt = l.now
@@ -277,7 +277,7 @@ func TestSpareClosedByServerIsDiscarded(t *testing.T) {
 	c.doExpect(ok, "DISCARD")
 	eventually(t, "a spare", func() bool { return env.numSpares() == 1 })
 	before := env.tracker.View()
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { sys.ShutdownWrite(l.backends[0].spares.upstreams[0].fd) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { sys.ShutdownWrite(l.backends[0].spares[0].fd) })
 	eventually(t, "the spare to be discarded", func() bool { return env.numSpares() == 0 })
 	if v := env.tracker.View(); v != before {
 		t.Errorf("a closed spare changed the View to %+v", v)
@@ -298,7 +298,7 @@ func TestFormerlySharedSpareClosedByServerAffectsNoClient(t *testing.T) {
 	c.doExpect(ok, "SELECT", "0") // the shared upstream of database 3 is now unused
 	eventually(t, "a spare", func() bool { return env.proxy.Stats().Shared == 1 && env.numSpares() > 0 })
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-		for _, u := range l.backends[0].spares.upstreams {
+		for _, u := range l.backends[0].spares {
 			sys.ShutdownWrite(u.fd)
 		}
 	})

@@ -7,25 +7,7 @@ package proxy
 // into the upstream's socket. The client is not read until the log is empty again.
 func (l *loop) forwardTunnel(s *session, b []byte) {
 	l.ensurePending(s).AppendBytes(b)
-	l.flushTunnel(s)
-}
-
-// flushTunnel is flush for a tunnel.
-func (l *loop) flushTunnel(s *session) {
-	u, p := s.upstream, s.pending
-	if u == nil || p == nil || !u.usable() || len(p.Unsent()) == 0 {
-		return
-	}
-	n, ok := l.submit(u, p.Unsent())
-	if !ok {
-		return
-	}
-	p.MarkSent(n)
-	p.ForgetSent()
-	if !u.writeBlocked {
-		l.releasePending(s)
-		s.propagateEOF()
-	}
+	l.flush(s)
 }
 
 // replyTunnel forwards a node's bytes, unless the node may have been replaced: in a tunnel, a write's

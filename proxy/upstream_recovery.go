@@ -76,14 +76,7 @@ func (l *loop) recoverAndDetach(s *session) {
 	} else if s.usesSharedPool() && s.pin.remaining > 0 {
 		s.setPin(s.pin.remainingReason)
 	}
-	if !l.sendSyntheticReplies(s) || s.closure.closing {
-		return
-	}
-	if s.in.eof && s.pending == nil {
-		l.closeAfterFlush(s, closeNone)
-		return
-	}
-	if !s.awaitsOnlyInput() {
+	if l.sendSyntheticReplies(s) && !s.awaitsOnlyInput() {
 		l.requestUpstream(s)
 	}
 }
@@ -140,7 +133,7 @@ func (l *loop) recoverSession(s *session) closeReason {
 // rebuildPending replaces the pending queue with one that contains the commands to resend and
 // synthetic replies for the rest.
 func (l *loop) rebuildPending(s *session) {
-	m, rebuilt := s.backend.master, l.buffers.getPending()
+	m, rebuilt := s.backend.master, popOrNew(&l.buffers.pending)
 	result := s.pending.Recover(rebuilt, inflight.Loss{
 		Evidence: inflight.Evidence{
 			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,

@@ -53,12 +53,8 @@ func (l *loop) submit(u *upstream, b []byte) (n int, ok bool) {
 
 // flush writes a session's unsent commands, or queues them if its upstream is shared.
 func (l *loop) flush(s *session) {
-	if s.listener.tunnel {
-		l.flushTunnel(s)
-		return
-	}
 	u, p := s.upstream, s.pending
-	if u == nil || p == nil || p.Empty() || !u.usable() || s.phase == phaseRetryWait || p.HasRetries() {
+	if u == nil || p == nil || !u.usable() || s.phase == phaseRetryWait || p.HasRetries() {
 		return
 	}
 	if u.isShared() {
@@ -91,6 +87,9 @@ func (u *upstream) closeWrite() {
 // limits.replay_bytes. It records what replyNeedsAck must know about them.
 func (l *loop) limitLog(s *session) {
 	switch {
+	case s.listener.tunnel && len(s.pending.Unsent()) == 0: // it expects no replies
+		l.releasePending(s)
+	case s.pending.Empty():
 	case s.pending.Last().Has(inflight.Large):
 		s.pending.DropStreamedBytes()
 	case len(s.pending.Bytes()) <= l.proxy.replayBytes:

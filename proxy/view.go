@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"holdfast/config"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
 )
@@ -135,4 +136,11 @@ func sameProcess(a, b *sentinel.View) bool {
 // is missing, both it and sameProcess can be false.
 func otherProcess(a, b *sentinel.View) bool {
 	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
+}
+
+// awaitsReplica reports whether a client is waiting for replies from a replica. A replica that no
+// longer serves may never reply, so the commands are then held for the next one, for up to
+// hold.max_wait.
+func (s *session) awaitsReplica() bool {
+	return s.backend.master.role == config.RoleReplica && s.pending != nil && !s.midReply()
 }

@@ -307,9 +307,6 @@ func (q *Queue) DropLast() {
 // MarkSent records that n more bytes were written.
 func (q *Queue) MarkSent(n int) { q.sentOff += n }
 
-// ForgetSent drops the written bytes of a tunnel.
-func (q *Queue) ForgetSent() { q.headOff = q.sentOff }
-
 // MarkSentShared records that n more bytes were written to a shared upstream, and returns how many
 // commands start within them.
 func (q *Queue) MarkSentShared(n int) (started int) {
