@@ -181,7 +181,7 @@ func (l *loop) onAckResult(acks *ackTracker, result ackResult, err error) {
 		acks.lastReplyAt = l.now
 	}
 	if node.Refused(err) && v == backend.view {
-		l.rateLimited(logKeyAckFailed, l.log.Error()).Str("master", backend.master.name).Str("node", v.Master).Str("reason", err.Error()).
+		l.rateLimited("ack failed", l.log.Error()).Str("master", backend.master.name).Str("node", v.Master).Str("reason", err.Error()).
 			Msg("cannot check whether replicas have confirmed writes; holdfast's own user may need +spublish, +wait and &" + ackChannel)
 	}
 	valid := err == nil && !backend.freshView().MayHaveReplaced(v, time.Now())

@@ -33,7 +33,8 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}
-		l.enqueueDial(dialRequest{role: roleControl, control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx, replayPlan: connect.Plan{Login: acks.listener.redisLogin}})
+		l.enqueueDial(dialRequest{role: roleControl, control: acks.control, backend: acks.backend, view: acks.request.view, ctx: ctx,
+			spec: connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: acks.listener.redisLogin}}})
 		return
 	}
 	publish := "SPUBLISH"

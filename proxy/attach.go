@@ -23,13 +23,10 @@ func (l *loop) tryAttach(s *session) {
 		return
 	}
 	req := dialRequest{role: roleExclusive, session: s, backend: backend, view: backend.view, ctx: backend.ctx}
-	if !s.listener.tunnel {
-		if s.state.RESP3() {
-			req.proto = 3
-		}
-		req.replayPlan, req.fallback = s.listener.replayPlans(s.state)
+	req.spec, req.stateVersion = s.listener.connectSpec(connect.Exclusive, s.state.RESP3(), s.state), s.state.Version()
+	if s.listener.tunnel {
+		req.spec.Purpose = connect.Tunnel
 	}
-	req.stateVersion = s.state.Version()
 	if !backend.priority.isOver(l.now) {
 		req.priority = backend.priority // only sessions with reconnect priority get here
 		req.priority.add()
@@ -99,8 +96,8 @@ func (l *loop) dialShared(s *session) {
 	if l.leaseIfRevoked(s) {
 		return
 	}
-	req := dialRequest{role: roleShared, pool: pool, backend: backend, view: backend.view, ctx: backend.ctx, proto: k.proto}
-	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, s.membership.targetKey == nil))
+	req := dialRequest{role: roleShared, pool: pool, backend: backend, view: backend.view, ctx: backend.ctx}
+	req.spec = s.listener.connectSpec(connect.Shared, k.proto == 3, s.state.ForSharedConn(k.db, s.membership.targetKey == nil))
 	pool.dialing = true
 	l.enqueueDial(req)
 }

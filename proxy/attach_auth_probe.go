@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"slices"
 	"time"
 
 	"holdfast/proxy/command"
@@ -77,7 +78,11 @@ func (l *loop) sendAuthProbe(backend *backend) {
 		return
 	}
 	probe.covered, probe.waiters, probe.sentAt = append(probe.waiters, probe.covered...), nil, l.now // covered is not empty if the last probe was dropped
-	if u := backend.spares.findAnonymous(); u != nil && !probe.resetUnsupported {
+	anonymous := slices.IndexFunc(backend.spares, func(u *upstream) bool {
+		return u.key.user == "" && u.key.pass == "" && !u.key.certLogin && !u.irreplaceable
+	})
+	if anonymous >= 0 && !probe.resetUnsupported {
+		u := backend.spares[anonymous]
 		backend.spares.remove(u)
 		if n, _ := l.submit(u, cmdAuthProbe); n == len(cmdAuthProbe) && !u.writeBlocked {
 			probe.upstream, probe.wasReset, u.role = u, false, roleAuthProbe
@@ -87,16 +92,6 @@ func (l *loop) sendAuthProbe(backend *backend) {
 	}
 	probe.dialing = true
 	l.enqueueDial(dialRequest{role: roleAuthProbe, pool: &probe.sharedPool, backend: backend, view: backend.view, ctx: backend.ctx})
-}
-
-// findAnonymous returns a spare that has no login, or nil.
-func (p *sparePool) findAnonymous() *upstream {
-	for _, u := range *p {
-		if u.key.user == "" && u.key.pass == "" && !u.key.certLogin && !u.irreplaceable {
-			return u
-		}
-	}
-	return nil
 }
 
 // handleAuthProbeReply is handleReply for the two replies to cmdAuthProbe.

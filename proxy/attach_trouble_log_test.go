@@ -82,11 +82,11 @@ func TestClientTriggeredLogsAreRateLimited(t *testing.T) {
 	log := zerolog.New(&out)
 	l := &loop{now: readClock()}
 	for range 10 {
-		l.rateLimited(logKeyStrayReply, log.Error()).Str("reply", describeReply([]byte("$6\r\nsecret\r\n"))).Msg("stray")
-		l.rateLimited(logKeyReplayFailed, log.Warn()).Msg("lost")
+		l.rateLimited("stray reply", log.Error()).Str("reply", describeReply([]byte("$6\r\nsecret\r\n"))).Msg("stray")
+		l.rateLimited("replay failed", log.Warn()).Msg("lost")
 	}
 	l.now = l.now.Add(loglimit.SameTextInterval)
-	l.rateLimited(logKeyStrayReply, log.Error()).Msg("stray")
+	l.rateLimited("stray reply", log.Error()).Msg("stray")
 	if got := out.String(); strings.Count(got, "stray") != 2 || strings.Count(got, "lost") != 1 || !strings.Contains(got, `"not_logged":9`) || strings.Contains(got, "secret") {
 		t.Error(got)
 	}

@@ -67,14 +67,7 @@ func (l *loop) onWaitBarrierRefused(s *session, refusal []byte) {
 		return
 	}
 	s.lastSend.writeUpstream = unreachableUpstream
-	user := sessionKey(s).user
-	if s.backend.pinWritesUsers == nil {
-		s.backend.pinWritesUsers = map[string]bool{}
-	}
-	s.backend.pinWritesUsers[user] = true
-	for _, pool := range s.backend.sharedPools {
-		pool.pinWrites = pool.pinWrites || pool.key.user == user
-	}
+	s.backend.pinWritesUsers[sessionKey(s).user] = true
 }
 
 // hasPendingWrite reports whether any of the commands to be sent is a write.

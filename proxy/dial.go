@@ -28,10 +28,8 @@ type dialRequest struct {
 	control      *controlConn // roleControl
 	backend      *backend
 	view         *sentinel.View
-	ctx          context.Context // cancelled when the View is superseded
-	replayPlan   connect.Plan
-	fallback     connect.Plan // tried if the node refuses the first plan; has no steps if there is no fallback
-	proto        int
+	ctx          context.Context    // cancelled when the View is superseded
+	spec         connect.Spec       // enqueueDial completes it
 	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
 	stateVersion uint32             // version of the session state that the steps replay
 	seq          uint32             // the session's wait.dialSeq; the request is stale once that changes
@@ -63,18 +61,18 @@ func (req *dialRequest) takeWaiters() []*session {
 	return waiters
 }
 
-// replayPlans returns the plans for restoring a client's state on a new connection. The primary
-// plan runs each command under the login that originally sent it. The fallback runs all commands
-// under the current login, in case an earlier login has since lost a permission.
-func (lis *listener) replayPlans(state *command.State) (primary, fallback connect.Plan) {
-	if state == nil {
-		return lis.newReplayPlan(nil, nil), connect.Plan{}
+// connectSpec says how to restore a client's state on a new connection. The primary plan runs each
+// command under the login that originally sent it. The fallback runs all commands under the current
+// login, in case an earlier login has since lost a permission.
+func (lis *listener) connectSpec(purpose connect.Purpose, resp3 bool, state *command.State) connect.Spec {
+	spec := connect.Spec{Purpose: purpose, RESP3: resp3, Plan: lis.newReplayPlan(nil, nil)}
+	if state != nil {
+		spec.Plan = lis.newReplayPlan(state.Identity(), state.Replay())
+		if firstIdentity, steps := state.ReplayByLogin(); steps != nil {
+			spec.Plan, spec.Fallback = lis.newReplayPlan(firstIdentity, steps), spec.Plan
+		}
 	}
-	primary = lis.newReplayPlan(state.Identity(), state.Replay())
-	if firstIdentity, steps := state.ReplayByLogin(); steps != nil {
-		return lis.newReplayPlan(firstIdentity, steps), primary
-	}
-	return primary, connect.Plan{}
+	return spec
 }
 
 // newReplayPlan returns a plan that starts with the client's login, or with the listener's if the
@@ -86,26 +84,10 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 	return connect.Plan{Login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, IsClientLogin: true, Steps: steps}
 }
 
-// connectSpec translates a dial request for package connect.
-func (p *Proxy) connectSpec(req dialRequest) connect.Spec {
-	purpose := connect.Shared
-	switch {
-	case req.role == roleReplica:
-		purpose = connect.ReplicaReads
-	case req.role == roleControl:
-		purpose = connect.Control
-	case req.role == roleExclusive && req.session.listener.tunnel:
-		purpose = connect.Tunnel
-	case req.role == roleExclusive:
-		purpose = connect.Exclusive
-	}
-	m := req.backend.master
-	return connect.Spec{Purpose: purpose, Nodes: p.nodes, Timeout: p.nodeTimeout, View: req.view, Role: m.role, Tracker: m.tracker, Server: &m.server,
-		RESP3: req.proto == 3, Plan: req.replayPlan, Fallback: req.fallback}
-}
-
 // enqueueDial queues a dial. Connections that serve many clients are dialed first.
 func (l *loop) enqueueDial(req dialRequest) {
+	m, spec := req.backend.master, &req.spec
+	spec.Nodes, spec.Timeout, spec.View, spec.Role, spec.Tracker, spec.Server = l.proxy.nodes, l.proxy.nodeTimeout, req.view, m.role, m.tracker, &m.server
 	if req.session == nil {
 		l.sharedDials.push(req)
 	} else {
@@ -133,15 +115,15 @@ func (l *loop) startQueuedDials() {
 			l.post(func(l *loop) { l.onDialed(req, &connect.Conn{FD: -1}, errFDLimit) })
 		default:
 			l.activeDials++
-			go l.runDial(req, l.proxy.connectSpec(req))
+			go l.runDial(req)
 		}
 	}
 }
 
 // runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
 // bounded by the dial and handshake timeouts.
-func (l *loop) runDial(req dialRequest, spec connect.Spec) {
-	c, err := connect.Open(req.ctx, spec)
+func (l *loop) runDial(req dialRequest) {
+	c, err := connect.Open(req.ctx, req.spec)
 	if !l.post(func(l *loop) { l.onDialed(req, &c, err) }) && c.FD >= 0 {
 		sys.Close(c.FD)
 	}
@@ -231,7 +213,7 @@ func (l *loop) onReplayError(req dialRequest, replayErr *connect.ReplayError) {
 		case replayErr.Step == "login" && s.isAnonymous() && s.hasPlainState() && sessionKey(s).db == 0:
 			l.resumeAfterAuthProbe(s, true) // none of its state depends on a login
 		default:
-			l.rateLimited(logKeyReplayFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
+			l.rateLimited("replay failed", l.log.Warn()).Str("master", req.backend.master.name).Str("node", req.view.Master).Str("reason", replayErr.Error()).Str("why", replayErr.Error()).
 				Msg("closed a client because the node refused its login or connection state on a new connection")
 			l.closeAfterFlush(s, closeLoginRefused)
 		}

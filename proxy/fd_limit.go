@@ -253,11 +253,9 @@ func (l *loop) onFDExhausted(req dialRequest) {
 	}
 	if s := overdue; s != nil {
 		l.proxy.rejectedClients.Add(1)
-		l.rateLimited(logKeyFDLimit, l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
+		l.rateLimited("fd limit", l.log.Warn()).Str("master", req.backend.master.name).Int64("open_files", fdLimit()).
 			Msg("closed a client that needed a connection to the master, because the open file limit is reached; raise the limit (LimitNOFILE=, ulimit -Hn)")
 		l.sendLocalReply(s, textMaxClients)
 		l.closeAfterFlush(s, closeMaxClients)
 	}
 }
-
-const logKeyFDLimit logKey = "fd limit"

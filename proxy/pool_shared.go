@@ -45,7 +45,6 @@ type sharedPool struct {
 	upstreams []*upstream // oldest first; the first available one is used
 	waiters   []*session  // sessions waiting for an upstream; an entry is stale if its wait.pool is not this pool
 	dialing   bool
-	pinWrites bool // the key's user is in backend.pinWritesUsers
 }
 
 // removePoolIfEmpty removes a pool that has no upstream and no dial in progress.
@@ -59,7 +58,7 @@ func (backend *backend) removePoolIfEmpty(pool *sharedPool) {
 func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 	pool := backend.sharedPools[k]
 	if pool == nil {
-		pool = &sharedPool{key: k, pinWrites: backend.pinWritesUsers[k.user]}
+		pool = &sharedPool{key: k}
 		backend.sharedPools[k] = pool
 	}
 	return pool

@@ -99,12 +99,14 @@ func (env *testEnv) addSpares(v *sentinel.View) {
 }
 
 func (env *testEnv) addSpare(l *loop, k poolKey, v *sentinel.View) {
-	req := dialRequest{role: roleShared, backend: l.backends[0], view: v, ctx: env.ctx, proto: k.proto,
-		replayPlan: connect.Plan{Login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, IsClientLogin: k.isClientLogin}}
+	req := dialRequest{role: roleShared, backend: l.backends[0], view: v, ctx: env.ctx}
+	m := req.backend.master
+	spec := connect.Spec{Nodes: env.proxy.nodes, Timeout: env.proxy.nodeTimeout, View: v, Role: m.role, Tracker: m.tracker, Server: &m.server, RESP3: k.proto == 3,
+		Plan: connect.Plan{Login: config.Login{Username: k.user, Password: config.Secret(k.pass)}, IsClientLogin: k.isClientLogin}}
 	if k.db != 0 {
-		req.replayPlan.Steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
+		spec.Plan.Steps = []command.Step{{Cmd: command.Encode("SELECT", strconv.Itoa(k.db)), Replies: 1, What: "SELECT"}}
 	}
-	res, err := connect.Open(req.ctx, env.proxy.connectSpec(req))
+	res, err := connect.Open(req.ctx, spec)
 	if err != nil || res.LoginRequired {
 		if err == nil {
 			sys.Close(res.FD)

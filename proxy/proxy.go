@@ -283,23 +283,10 @@ func (t attachTrouble) current(v *sentinel.View) (reason string, allAffected boo
 	return t.view.Master + ": " + t.reason, !t.allAffectedSince.IsZero() && time.Since(t.allAffectedSince) > time.Second
 }
 
-// logKey identifies a log event that is rate-limited because a client or a node can trigger it at
-// will.
-type logKey string
-
-const (
-	logKeyHTTPRequest       logKey = "HTTP"
-	logKeyReplayFailed      logKey = "replay failed"
-	logKeyStrayReply        logKey = "stray reply"
-	logKeyAckFailed         logKey = "ack failed"
-	logKeyOffsetUnknown     logKey = "offset unknown"
-	logKeyReplicaDialFailed logKey = "replica dial failed"
-	logKeyDuplicateWrite    logKey = "duplicate write"
-)
-
-// rateLimited returns e if an event with this key may be logged now, and nil otherwise.
-func (l *loop) rateLimited(key logKey, e *zerolog.Event) *zerolog.Event {
-	return l.logLimit.Event(l.now.Time(), string(key), "", e)
+// rateLimited returns e if an event with this key may be logged now, and nil otherwise. It is for
+// events that a client or a node can trigger at will.
+func (l *loop) rateLimited(key string, e *zerolog.Event) *zerolog.Event {
+	return l.logLimit.Event(l.now.Time(), key, "", e)
 }
 
 // describeReply describes a reply for the log without revealing client data.

@@ -306,7 +306,7 @@ func (l *loop) onMasterOffset(u *upstream, s *session, reply []byte) {
 
 // logOffsetUnknown logs that replicas cannot be used because a node does not report its offset.
 func (l *loop) logOffsetUnknown(backend *backend, node string, reply []byte) {
-	l.rateLimited(logKeyOffsetUnknown, l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
+	l.rateLimited("offset unknown", l.log.Warn()).Str("master", backend.master.name).Str("node", node).Str("reply", firstLine(reply)).
 		Msg("sending reads to the master because a node does not report its replication offset; the clients' ACL user may need +info")
 }
 
@@ -322,9 +322,9 @@ func (backend *backend) applyViewToReplicas() {
 
 // dialReplica requests a connection to a replica, with the state common to the sessions with key k.
 func (l *loop) dialReplica(s *session, r *replicaConn, k poolKey) {
-	req := dialRequest{role: roleReplica, replica: r, backend: s.backend, ctx: context.Background(), proto: k.proto,
+	req := dialRequest{role: roleReplica, replica: r, backend: s.backend, ctx: context.Background(),
 		view: &sentinel.View{Name: s.backend.master.name, State: sentinel.Serving, Master: r.addr, Proven: true}}
-	req.replayPlan, req.fallback = s.listener.replayPlans(s.state.ForSharedConn(k.db, true))
+	req.spec = s.listener.connectSpec(connect.ReplicaReads, k.proto == 3, s.state.ForSharedConn(k.db, true))
 	r.dialing, r.masterVersion = true, s.backend.master.tracker.MasterVersion()
 	l.enqueueDial(req)
 }
@@ -341,7 +341,7 @@ func (l *loop) onReplicaDialed(req dialRequest, c *connect.Conn, err error) {
 	}
 	if err != nil {
 		r.dials.delay(l.now, maxBackoff)
-		l.rateLimited(logKeyReplicaDialFailed, l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(err).Error()).
+		l.rateLimited("replica dial failed", l.log.Warn()).Str("master", req.backend.master.name).Str("node", r.addr).Str("reason", node.StripAddrs(err).Error()).
 			Msg("cannot read from a replica")
 		return
 	}

@@ -64,7 +64,7 @@ func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 	u, table := s.upstream, s.backend.master.server.Table()
 	if !u.isShared() || table == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
 		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
-		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || u.shared.pool.pinWrites {
+		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || s.backend.pinWritesUsers[u.shared.pool.key.user] {
 		return 0
 	}
 	var r *command.Route
@@ -358,7 +358,7 @@ func (l *loop) rejectHTTP(s *session) bool {
 	if s.stallIfPending() {
 		return false
 	}
-	l.rateLimited(logKeyHTTPRequest, l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
+	l.rateLimited("HTTP", l.log.Warn()).Str("listener", s.listener.cfg.Address).Str("client", s.endpoints().Peer.String()).
 		Msg("closed a client that sent POST or Host:; this may be a cross-protocol attack through a browser or a web server")
 	s.countAccepted(1)
 	s.backend.countRefused(s, refusedProtocol)

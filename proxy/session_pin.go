@@ -39,7 +39,7 @@ func (s *session) pinReason(r command.Route) command.Pin {
 // the session must wait for it.
 func (l *loop) ensureUpstream(s *session, r command.Route, frame []byte) bool {
 	if s.listener.shared {
-		if r.Writes && s.backend.pinWritesUsers != nil && s.backend.pinWritesUsers[sessionKey(s).user] {
+		if r.Writes && len(s.backend.pinWritesUsers) > 0 && s.backend.pinWritesUsers[sessionKey(s).user] {
 			s.pin.pinTemporarily(command.PinBlocking)
 		}
 		reason := s.pinReason(r)
