@@ -15,7 +15,7 @@ import (
 )
 
 // floorServer implements the "floor" endpoint: a baseline server that shows the minimum cost of an
-// event loop like holdfast's. It uses the same system calls, request scanner and wait strategy, but
+// event loop like holdfast's. It uses the same system calls and request scanner, but
 // has no Redis behind it and replies to every GET with a constant. Whatever holdfast uses beyond
 // that is the cost of proxying.
 //
