@@ -191,7 +191,7 @@ func (w *world) checkConfirmed(cmd *command) {
 		return
 	case c.listener.AcknowledgeWithout == config.Continue && w.disturbed(outage, run.at-recoveryTime):
 		return
-	case c.resumedAt > run.at && w.historyChanged(run.at):
+	case c.resumedAt > run.at && w.historyChanged(run.at-recoveryTime): // replicas leave the old master after the promotion
 		return
 	}
 	required := int(c.listener.Acknowledge)

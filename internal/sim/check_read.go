@@ -5,6 +5,7 @@ package sim
 import (
 	"slices"
 	"strconv"
+	"strings"
 
 	"holdfast/config"
 	"holdfast/internal/respclient"
@@ -70,7 +71,9 @@ func (w *world) checkScan(c *client, reply respclient.Reply) bool {
 		s.found = map[string]bool{}
 	}
 	for _, key := range reply.Elems[1].Elems {
-		s.found[key.Text] = true
+		if strings.HasPrefix(key.Text, "s") { // a client whose SELECT was refused may have written other keys there
+			s.found[key.Text] = true
+		}
 	}
 	cursor, err := strconv.ParseUint(reply.Elems[0].Text, 10, 64)
 	if s.cursor = cursor; cursor == 0 {
