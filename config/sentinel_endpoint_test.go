@@ -49,6 +49,9 @@ func TestSentinelEndpointRejectsDataKeys(t *testing.T) {
 	applied := []string{"address", "master", "role", "password", "password_file", "tls", "announce", "networks", "proxy_protocol"}
 	keys, _ := yamlFields(reflect.ValueOf(Listener{}))
 	for _, key := range slices.DeleteFunc(keys, func(key string) bool { return slices.Contains(applied, key) }) {
+		if rejected[key] == "" {
+			t.Fatalf("add a value for %s to rejected, or the key to applied", key)
+		}
 		_, err := parseListeners(dataListener, sentinelListener+", "+key+": "+rejected[key])
 		if want := "listeners[1]." + key + ": cannot be set with role: sentinel"; err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)

@@ -24,7 +24,8 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 	l.forward(s)
 }
 
-// acceptCommands accepts the commands in buf, and returns those that must wait.
+// acceptCommands accepts the commands in buf, and returns those that must wait. It may stop
+// before any command that it has not begun to scan; advance offers the rest again.
 func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 	for {
 		if n := l.acceptFastPath(s, buf); n > 0 {

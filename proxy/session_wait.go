@@ -2,8 +2,8 @@ package proxy
 
 // waitReason is what keeps a session from handling more input.
 //
-// To add a reason, add a constant here and a case to blockedOn. The case returns when to look at the
-// session again, and advance takes care of the rest.
+// To add a reason, add a constant here and a case to blockedOn, usually as the last. The case
+// returns when to look at the session again, and advance takes care of the rest.
 type waitReason uint8
 
 const (
@@ -15,15 +15,16 @@ const (
 	waitSocket                     // room in its upstream's socket
 	waitHandover                   // another process, which will read its input
 
-	// For the remaining reasons, commands are held and expire; see updateHold.
-
 	waitMaster     // a serving View
 	waitUpstream   // a connection: a dial, a backoff, an auth probe, a lease or its turn in a pool
 	waitRetry      // the delay before refused commands are resent
 	waitCloseCause // the tracker, which finds out why the node closed its upstream
 )
 
-func (r waitReason) holdsCommands() bool { return r >= waitMaster }
+// holdsCommands reports whether commands that wait for this reason expire; see updateHold.
+func (r waitReason) holdsCommands() bool {
+	return r == waitMaster || r == waitUpstream || r == waitRetry || r == waitCloseCause
+}
 
 // blockedOn returns what the session waits for, and until when. It changes nothing, and the first
 // case that applies wins.

@@ -32,7 +32,7 @@ func (s *session) countBytesOut(n int) {
 	s.backend.counters.add(statBytesOut, n)
 }
 
-// countAccepted counts accepted commands.
+// countAccepted counts accepted commands. Reads from a replica count only once they are answered.
 func (s *session) countAccepted(n int) {
 	s.stats.commands += uint64(n)
 	s.traffic.Commands += uint64(n)
