@@ -55,18 +55,11 @@ func (l *loop) priorityReconnectDone(pr *priorityReconnect, m *master) {
 	}
 	for _, other := range l.proxy.loops {
 		other.post(func(l *loop) {
-			if backend := l.backends[m.index]; backend.priority == pr {
-				l.tryAttachAll(backend)
+			for s := range l.sessionsOf(l.backends[m.index]) {
+				if s.backend.priority == pr {
+					l.tryAttach(s)
+				}
 			}
 		})
-	}
-}
-
-// tryAttachAll calls tryAttach for all of the backend's waiting sessions.
-func (l *loop) tryAttachAll(backend *backend) {
-	for s := range l.sessionsOf(backend) {
-		if s.phase == phaseWaiting {
-			l.tryAttach(s)
-		}
 	}
 }

@@ -176,7 +176,7 @@ func (c *cursorTable) recordUninspected(sc scanRequest, server uint32) bool {
 	return true
 }
 
-// rewriteCursor checks the cursor in the reply to a scan. It needs only the beginning of the reply.
+// rewriteCursor checks the cursor in the reply, if cmd is a scan. It needs only the beginning of the reply.
 // If the client must get a different cursor, head replaces the first n bytes of the reply;
 // otherwise n is 0.
 func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
@@ -184,7 +184,7 @@ func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
 	_, rest, _ = bytes.Cut(rest, []byte("\r\n"))
 	digits, rest, _ := bytes.Cut(rest, []byte("\r\n"))
 	cursor, err := strconv.ParseUint(string(digits), 10, 64)
-	if !isPage || err != nil {
+	if !isPage || err != nil || !u.backend.master.route(cmd).UsesCursor {
 		return nil, 0
 	}
 	next := u.backend.master.cursors.translate(parseScan(cmd), serverTag(u.view), cursor)

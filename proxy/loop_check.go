@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"errors"
 	"fmt"
 
 	"holdfast/proxy/command"
@@ -42,9 +41,6 @@ func (l *loop) check() error {
 			return fmt.Errorf("%w (master %s)", err, backend.master.name)
 		}
 	}
-	if err := l.checkWorkQueues(); err != nil {
-		return err
-	}
 	return l.checkLoopCounters()
 }
 
@@ -58,17 +54,6 @@ func (l *loop) checkBackend(backend *backend) error {
 		}
 	}
 	return l.checkBackendCounters(backend)
-}
-
-// checkWorkQueues checks that queued work will be done. The entries are checked with their owners.
-func (l *loop) checkWorkQueues() error {
-	switch {
-	case l.activeDials < 0 || l.activeDials > maxConcurrentDials:
-		return fmt.Errorf("dials: %d are counted as active", l.activeDials)
-	case l.sharedDials.len()+l.exclusiveDials.len() > 0 && l.activeDials < maxConcurrentDials:
-		return errors.New("dials: one is queued although it could start")
-	}
-	return nil
 }
 
 // checkLoopCounters compares the loop's totals with the sums over its descriptors.
@@ -86,6 +71,8 @@ func (l *loop) checkLoopCounters() error {
 		}
 	}
 	switch {
+	case l.activeDials < 0 || l.activeDials > maxConcurrentDials || l.sharedDials.len()+l.exclusiveDials.len() > 0 && l.activeDials < maxConcurrentDials:
+		return fmt.Errorf("dials: %d are counted as active, which is out of range or leaves one queued", l.activeDials)
 	case l.numSessions != sessions:
 		return counterError("sessions", l.numSessions, sessions)
 	case l.heldBytes != held:

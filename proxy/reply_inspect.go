@@ -108,21 +108,9 @@ func (u *upstream) inspectLargeReply(part []byte) bool {
 	return valid
 }
 
-// rewriteLargeReplyHead calls rewriteCursor on the start of a streamed reply if the current command
-// returns a cursor.
-func (u *upstream) rewriteLargeReplyHead(part []byte) (head []byte, n int) {
-	if p := u.session.pending; p.Current().Inspect && u.backend.master.route(p.CurrentCommand()).UsesCursor {
-		return u.rewriteCursor(p.CurrentCommand(), part)
-	}
-	return nil, 0
-}
-
 // rewriteScanReply returns the reply to a plain command with its cursor rewritten for the client,
 // or nil if the reply needs no change.
 func (u *upstream) rewriteScanReply(cmd, reply []byte) []byte {
-	if !u.backend.master.route(cmd).UsesCursor {
-		return nil
-	}
 	if head, n := u.rewriteCursor(cmd, reply); n > 0 {
 		return append(head, reply[n:]...)
 	}

@@ -244,9 +244,11 @@ func (l *loop) streamSessionReply(u *upstream, partial []byte) {
 			if s.replyNeedsAck(partial, true) {
 				l.bufferUnconfirmed(s, nil)
 			}
-			head, n := u.rewriteLargeReplyHead(partial)
-			l.send(s, head)
-			partial = partial[n:]
+			if s.pending.Current().Inspect {
+				head, n := u.rewriteCursor(s.pending.CurrentCommand(), partial)
+				l.send(s, head)
+				partial = partial[n:]
+			}
 		}
 	}
 	if u.streamMode == streamReply || u.streamMode == streamPush {
