@@ -481,3 +481,19 @@ func TestAttemptsOfExpiredCommandAreForgotten(t *testing.T) {
 	env.switchMaster(a.Addr())
 	c.expect("$-1\r\n")
 }
+
+// TestNoReplicasRetryPrecedesBlockingCommand checks that a refused write is resent although the next
+// command of its pipeline would block until that write has run.
+func TestNoReplicasRetryPrecedesBlockingCommand(t *testing.T) {
+	old, next := startRedis(t), startRedis(t, "--min-replicas-to-write", "1")
+	env := newTestEnv(t, old.Addr, func(cfg *config.Config) {
+		cfg.Listeners[0].Mode, cfg.Hold.MaxWait = config.Dedicated, config.Duration(10*testTimeout)
+	})
+	c := env.dial()
+	c.doExpect(pong, "PING")
+	env.switchMaster(next.Addr)
+	c.send(encodePipeline("XADD s 1-1 f v", "XREAD BLOCK 0 STREAMS s 0"))
+	eventually(t, "the write to be resent", func() bool { return env.counters().Resent > 0 })
+	env.doOnNode(next, "CONFIG", "SET", "min-replicas-to-write", "0")
+	c.expect(bulk("1-1"), array(array(bulk("s"), array(array(bulk("1-1"), array(bulk("f"), bulk("v")))))))
+}

@@ -165,7 +165,7 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 	}
 	unreplicated := r.Writes && s.listener.guardsWrites && !l.mayWrite(s)
 	switch {
-	case s.in.stalled || (stateful || unreplicated) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
+	case s.in.stalled || (stateful || unreplicated || r.Blocks) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
 		s.in.partial = partialDeferred
 		l.bufferPartial(s, partial)
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
@@ -234,6 +234,8 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return false
 	case r.Lasts && s.pending.HasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too
+	case k == command.Plain && r.Blocks && r.Pin == command.PinBlocking && s.stallIfPending():
+		return false // if the node refused an earlier command, it could not be resent while this one blocks
 	case k == command.Plain:
 		l.enqueue(s, k, frame)
 		s.pending.Last().Inspect = r.UsesCursor || r.ReportsRole
