@@ -3,7 +3,6 @@ package proxy
 import (
 	"context"
 	"iter"
-	"runtime"
 	"slices"
 	"sync"
 	"syscall"
@@ -87,8 +86,8 @@ type fdSlot struct {
 	upstream *upstream
 }
 
-func newLoop(p *Proxy, numLoops int) (*loop, error) {
-	poller, err := sys.NewPoller(runtime.GOMAXPROCS(0) > numLoops)
+func newLoop(p *Proxy) (*loop, error) {
+	poller, err := sys.NewPoller()
 	if err != nil {
 		return nil, err
 	}

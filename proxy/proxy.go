@@ -161,7 +161,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 	p.maxHeldBytes = int(cfg.Hold.MaxBytes) / loops
 	p.maxOutputBytes = max(p.maxHeldBytes, p.maxClientOutput())
 	for range loops {
-		l, err := newLoop(p, loops)
+		l, err := newLoop(p)
 		if err != nil {
 			return nil, err
 		}

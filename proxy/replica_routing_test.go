@@ -196,6 +196,7 @@ func TestReadsAvoidReplicaThatRefusesStaleData(t *testing.T) {
 	}
 	c.Nodes[0].Kill()
 	env.waitForView("without a master", func(v *sentinel.View) bool { return !v.Serving() })
+	env.waitForViewApplied()
 	env.doOnNode(c.Nodes[2], "CONFIG", "SET", "replica-serve-stale-data", "yes")
 	for range 10 {
 		a.doExpect(bulk("v"), "GET", "k")

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"net"
 	"os"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -37,6 +38,7 @@ var testCA = sync.OnceValue(func() *pki.Authority {
 })
 
 func TestMain(m *testing.M) {
+	runtime.GOMAXPROCS(max(3, runtime.GOMAXPROCS(0))) // a loop keeps one P, and the test should not compete with the tracker for the other
 	if a := testCA(); tlsEverywhere {
 		redistest.TLS = a
 	}

@@ -4,6 +4,8 @@ package sys
 
 import (
 	"os"
+	"runtime"
+	"sync/atomic"
 	"syscall"
 	"unsafe"
 )
@@ -44,16 +46,20 @@ type Poller struct {
 // that preempts it, also for the garbage collector, interrupts epoll_pwait.
 const timeSlice = 10
 
-// NewPoller creates an epoll instance. ownP is whether GOMAXPROCS exceeds the number of loops.
-func NewPoller(ownP bool) (*Poller, error) {
+// numOwnP counts the pollers that keep their P. At least one P is left for other goroutines.
+var numOwnP atomic.Int64
+
+// NewPoller creates an epoll instance.
+func NewPoller() (*Poller, error) {
 	fd, err := syscall.EpollCreate1(syscall.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, os.NewSyscallError("epoll_create1", err)
 	}
 	p := &Poller{fd: fd, events: make([]Event, 256)}
-	if ownP {
+	if numOwnP.Add(1) < int64(runtime.GOMAXPROCS(0)) {
 		return p, nil
 	}
+	numOwnP.Add(-1)
 	// os.NewFile registers only descriptors that are already non-blocking.
 	if err := syscall.SetNonblock(fd, true); err != nil {
 		syscall.Close(fd)
@@ -120,6 +126,7 @@ func (p *Poller) Close() {
 		p.file.Close()
 	} else {
 		syscall.Close(p.fd)
+		numOwnP.Add(-1)
 	}
 }
 

@@ -30,7 +30,7 @@ type Event struct {
 
 type Poller struct{}
 
-func NewPoller(bool) (*Poller, error)        { return nil, errNotLinux }
+func NewPoller() (*Poller, error)            { return nil, errNotLinux }
 func (*Poller) Wait(bool) []Event            { return nil }
 func (*Poller) Add(int, uint32) error        { return errNotLinux }
 func (*Poller) Rearm(int, uint32)            {}

@@ -27,7 +27,7 @@ type Event = simnet.Event
 
 type Poller struct{ *simnet.Poller }
 
-func NewPoller(bool) (*Poller, error)     { return &Poller{simnet.NewPoller()}, nil }
+func NewPoller() (*Poller, error)         { return &Poller{simnet.NewPoller()}, nil }
 func (p *Poller) AddEventFD(fd int) error { return p.Add(fd, 0) }
 func (*Poller) Close()                    {}
 
