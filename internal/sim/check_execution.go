@@ -116,9 +116,10 @@ func (w *world) mayServe(n *node, release config.Release) bool {
 	case n == f.Old:
 		return now-f.electedAt < eventDelay || f.exceedsFence()
 	case n == f.New:
-		// An overlapping or aborted failover may have promoted the same replica first.
+		// An overlapping or aborted failover may have promoted the same replica first. A selected
+		// node that is a master already looks promoted.
 		return f.Stage >= sentinelmodel.Switched || release == config.Promoted && slices.ContainsFunc(w.failovers, func(other *failover) bool {
-			return other.New == f.New && (other.Stage == sentinelmodel.Promoted ||
+			return other.New == f.New && (other.Stage == sentinelmodel.Promoted || other.Stage == sentinelmodel.Selected && n.IsMaster() ||
 				other.Stage == sentinelmodel.Aborted && other.promotedAt != never && other.Old == f.Old && n.IsMaster())
 		})
 	}
