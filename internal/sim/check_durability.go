@@ -198,8 +198,11 @@ func (w *world) checkConfirmed(cmd *command) {
 	if c.listener.Acknowledge == config.AckAll {
 		required = max(1, w.countNodes(func(n *node) bool { return n.followingSince < run.at-recoveryTime && n != run.node }))
 	}
-	if cmd.confirmed = true; w.copies(run) < required {
-		w.violate("acknowledge", "%v is acknowledged, but only %d of %d replicas have it", cmd, w.copies(run), required)
+	cmd.confirmed = true
+	// A replica may confirm the write and then sync with a new master before the client has the reply.
+	copies := w.countNodes(func(n *node) bool { return n != run.node && (n.Has(run.Entry) || n.Had(run.Entry)) })
+	if copies < required {
+		w.violate("acknowledge", "%v is acknowledged, but only %d of %d replicas have it", cmd, copies, required)
 	}
 }
 

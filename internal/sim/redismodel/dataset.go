@@ -58,6 +58,9 @@ type snapshot struct {
 // kill, and for a loading node the data that it loads.
 func (n *Node) Has(e *Entry) bool { return e.Index < len(n.history) && n.history[e.Index] == e }
 
+// Had reports whether the node's data included the write just before its last full sync.
+func (n *Node) Had(e *Entry) bool { return e.Index < len(n.replaced) && n.replaced[e.Index] == e }
+
 // Last returns the newest write in the node's data, or nil.
 func (n *Node) Last() *Entry {
 	if len(n.history) == 0 {

@@ -34,6 +34,7 @@ type Node struct {
 // process is the state of a node from a start until a kill.
 type process struct {
 	dataset
+	replaced []*Entry // the history before the last full sync
 	replication
 
 	runID      string
