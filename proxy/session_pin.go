@@ -148,7 +148,7 @@ func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 // upstream.
 func (l *loop) returnToShared(s *session) {
 	u := s.upstream
-	if u == nil || s.pin.reason == command.PinNone || u.isShared() || s.pin.isNeeded() || s.has(blocksSharing) || !s.hasPlainState() || len(s.in.buf) > s.in.scanned || !u.isReusable() {
+	if u == nil || s.pin.reason == command.PinNone || u.isShared() || s.pin.isNeeded() || s.has(blocksSharing) || !s.hasPlainState() || s.in.hasUnparsed() || !u.isReusable() {
 		return
 	}
 	s.upstream = nil

@@ -493,3 +493,13 @@ func TestLargeCommandOfPinnedSessionAfterFailover(t *testing.T) {
 	env.waitForViewApplied()
 	c.doExpect(ok, "SET", "k", strings.Repeat("x", 1<<20))
 }
+
+// TestDeferredLargeCommandKeepsItsPin checks that a large command that waits for the reply to its
+// upstream's label keeps that upstream. Otherwise it would take and label a spare forever.
+func TestDeferredLargeCommandKeepsItsPin(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
+	c := env.dial()
+	c.doExpect("+OK\r\n", "CLIENT", "SETNAME", "app")
+	c.doExpect(":1\r\n", "RPUSH", "list", "a")
+	c.doExpect(array(bulk("list"), bulk("a")), "BLPOP", "list", strings.Repeat("k", 4*maxBufferedCommand), "0")
+}
