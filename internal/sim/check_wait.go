@@ -47,7 +47,7 @@ func (w *world) checkWait(cmd *command) {
 	case cmd.sentAt > 0:
 		limit += cmd.timeout
 	}
-	if at := c.holdfast.current.reconnectedAt; at > since && w.disturbed(nodeKilled|connsKilled, at) {
+	if at := max(c.holdfast.current.connectedAt, c.holdfast.current.reconnectedAt); at > since && w.disturbed(nodeKilled|connsKilled, at) {
 		since = at // its client may have got a connection that broke before the command was sent
 	}
 	if w.minReplicas > 0 {

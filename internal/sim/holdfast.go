@@ -52,6 +52,7 @@ type process struct {
 
 	firstMaster   string // of its first serving View
 	firstServedAt time.Duration
+	connectedAt   time.Duration // when a loop last got the first connection to the master of a serving View
 	reconnectedAt time.Duration // when it last sent the first command under a serving View
 }
 
@@ -86,6 +87,11 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.onLoopWrite(p, s, b) }
+	p.sim.OnWatch = func(s *simnet.Socket) {
+		if p.serving && p.connectedAt < p.changedAt && s.RemoteAddr().String() == p.view().Master {
+			p.connectedAt = w.net.Now()
+		}
+	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	h.processes = append(h.processes, p)
 	return p

@@ -181,6 +181,9 @@ func (p *Poller) Add(fd int, gen uint32) error {
 	}
 	w := &watch{poller: p, file: f, fd: fd, gen: gen}
 	f.watches = append(f.watches, w)
+	if f.socket != nil && p.process.OnWatch != nil {
+		p.process.OnWatch(f.socket)
+	}
 	w.ready()
 	return nil
 }

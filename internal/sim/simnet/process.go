@@ -14,6 +14,8 @@ type Process struct {
 	Host *Host
 	// OnWrite, if set, is called with the bytes that one of the process's loops has written.
 	OnWrite func(s *Socket, b []byte)
+	// OnWatch, if set, is called when one of the process's loops begins to watch a socket.
+	OnWatch func(s *Socket)
 
 	rand         *Rand
 	pollers      []*Poller
