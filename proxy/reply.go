@@ -325,8 +325,8 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 	s.ensureState().Accept(k, s.pending.CurrentCommand())
 	switch {
 	case u.roleVerified && u.id != 0:
-	case u.isUncheckedReplica():
-		u.setState(upstreamDraining)
+	case !u.roleVerified && u.backend.master.role == config.RoleReplica:
+		u.setState(upstreamDraining) // only a handshake with this login can check that the replica has its data
 	case k == command.Auth:
 		s.auth.needsRoleCheck = true
 	default:
@@ -455,13 +455,6 @@ func (s *session) expectsMessages() bool {
 func firstLine(frame []byte) string {
 	line, _, _ := bytes.Cut(frame, []byte("\r\n"))
 	return string(line)
-}
-
-// isUncheckedReplica reports whether u is connected to a replica that could not be checked because
-// neither holdfast nor the client had credentials. Once the client logs in, u is replaced with a
-// checked connection.
-func (u *upstream) isUncheckedReplica() bool {
-	return !u.roleVerified && u.backend.master.role == config.RoleReplica
 }
 
 // replaceIfServerInfoMissing is called after a client's login, and after BUSY or NOSCRIPT. No
