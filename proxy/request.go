@@ -234,7 +234,7 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return false
 	case r.Lasts && s.pending.HasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too
-	case k == command.Plain && r.Blocks && r.Pin == command.PinBlocking && s.stallIfPending():
+	case k == command.Plain && r.Blocks && r.Pin == command.PinBlocking && !s.pending.HasOnlyInternal() && s.stallIfPending():
 		return false // if the node refused an earlier command, it could not be resent while this one blocks
 	case k == command.Plain:
 		l.enqueue(s, k, frame)

@@ -95,3 +95,25 @@ func TestRoleCheckDoesNotShortenWait(t *testing.T) {
 		s.expectTimeout(start, time.Second)
 	}, withMaxWait(time.Second), func(s *settings) { s.logins = true })
 }
+
+// A blocking command is sent together with the commands that label its connection. It would
+// otherwise wait for their replies, without a time limit.
+func TestBlockingCommandDoesNotWaitForLabel(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		first, second := s.dial(), s.dial()
+		second.doExpect("CLIENT SETNAME second", replyOK)
+		first.doExpect("BLPOP queue 0.01", "*-1") // leaves a spare
+		s.disturb(masterFrozen)
+		s.first.Freeze()
+		sent, onWrite := false, s.process().sim.OnWrite
+		s.process().sim.OnWrite = func(socket *simnet.Socket, b []byte) {
+			sent = sent || strings.Contains(string(b), "BLPOP")
+			onWrite(socket, b)
+		}
+		second.send("BLPOP queue 0.01")
+		second.expectNoReply(tick)
+		s.require(sent, "BLPOP was not sent")
+		s.first.Thaw()
+		second.expect("*-1")
+	})
+}
