@@ -69,6 +69,7 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 		w.violate("state", "%v ran with %+v instead of %+v", cmd, run.state, cmd.state)
 	}
 	cmd.outcome, cmd.answeredBy, cmd.answeredAt = succeeded, run, w.net.Now()
+	c.lastResultAt = w.net.Now()
 	if cmd.writes() {
 		c.writeSequence = run.sequence
 		w.checkAcknowledged(cmd, frame)
@@ -227,8 +228,8 @@ func (tx *transaction) openedAt() time.Duration {
 
 func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	// A connection that broke while the client was idle counts as an attempt.
-	resendable := (cmd.sends < maxResends || cmd.sends == maxResends && !cmd.followsLostConn) && !c.exceedsReplayBytes()
+	// The limit applies to the client's connections, including those that broke before this command.
+	resendable := cmd.lostConns+cmd.sends <= maxResends && !c.exceedsReplayBytes()
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false

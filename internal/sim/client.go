@@ -43,12 +43,13 @@ type clientRecord struct {
 	connectedAt     time.Duration
 	busySince       time.Duration // since when it has had unanswered commands
 	lastReplyAt     time.Duration
-	closeReason     string // "" until holdfast closes it
-	ackedAtClose    int    // how many of its bytes TCP had acknowledged by then
-	confused        bool   // Redis has refused a change of state, so later commands have no defined result
-	stateRefused    bool   // holdfast has refused one, and must close the client
-	unauthenticated bool   // it deliberately has no valid login
-	keepsWatch      bool   // of an earlier transaction
+	lastResultAt    time.Duration // of the last reply that certainly came from a node
+	closeReason     string        // "" until holdfast closes it
+	ackedAtClose    int           // how many of its bytes TCP had acknowledged by then
+	confused        bool          // Redis has refused a change of state, so later commands have no defined result
+	stateRefused    bool          // holdfast has refused one, and must close the client
+	unauthenticated bool          // it deliberately has no valid login
+	keepsWatch      bool          // of an earlier transaction
 	usedLarge       bool
 	stuck           bool
 	blockedAt       time.Duration     // when it last issued a blocking command

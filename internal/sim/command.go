@@ -79,7 +79,7 @@ type command struct {
 	value               *command   // for a read: the write whose value it returned
 
 	beyondReplayBytes bool // its pipeline exceeded limits.replay_bytes when it was issued
-	followsLostConn   bool // its client's connection may have broken between the last reply and the first send
+	lostConns         int  // how often its client's connection may have broken between the last result and the first send
 	restartUnnoticed  bool // last sent to a master that had restarted since its last probe
 }
 
@@ -218,7 +218,7 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		w.checkSend(p, cmd, n)
 		if cmd.sends++; cmd.sends == 1 {
 			cmd.firstSentAt = w.net.Now()
-			cmd.followsLostConn = w.disturbed(nodeKilled|connsKilled, max(cmd.client.lastReplyAt, cmd.client.connectedAt))
+			cmd.lostConns = w.killsSince(max(cmd.client.lastResultAt, cmd.client.connectedAt))
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 			cmd.sentAt = w.net.Now()

@@ -5,6 +5,7 @@ package sim
 import (
 	"math"
 	"math/bits"
+	"slices"
 	"time"
 
 	"holdfast/internal/sim/simnet"
@@ -49,12 +50,16 @@ type disturbances struct {
 	net     *simnet.Net
 	active  [numCauses]int
 	endedAt [numCauses]time.Duration // may be in the future; 0 if the cause has never applied
+	kills   []time.Duration          // when nodeKilled or connsKilled began
 }
 
 // disturb records that one cause applies from now on, until a while after end is called.
 func (d *disturbances) disturb(c cause) (end func(after time.Duration)) {
 	i := bits.TrailingZeros32(uint32(c))
 	d.active[i]++
+	if c == nodeKilled || c == connsKilled {
+		d.kills = append(d.kills, d.net.Now())
+	}
 	return func(after time.Duration) {
 		d.active[i]--
 		d.endedAt[i] = max(d.endedAt[i], d.net.Now()+after)
@@ -80,4 +85,13 @@ func (d *disturbances) lastDisturbed(c cause) (at time.Duration) {
 func (d *disturbances) disturbed(c cause, since time.Duration) bool {
 	at := d.lastDisturbed(c)
 	return at > 0 && at >= since
+}
+
+// killsSince returns how many times a node may have closed a client's connection since the given time.
+func (d *disturbances) killsSince(since time.Duration) int {
+	earlier, _ := slices.BinarySearch(d.kills, since)
+	if earlier == len(d.kills) && d.disturbed(nodeKilled|connsKilled, since) {
+		return 1
+	}
+	return len(d.kills) - earlier
 }
