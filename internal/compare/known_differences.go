@@ -71,7 +71,7 @@ var knownDifferences = []*regexp.Regexp{
 	// Commands behind a blocking command may have run, if it was answered just before the failover.
 	regexp.MustCompile(`(?is)( 0|BLOCK 0 [^\n]*)( \||\n).*\nfailover.*\n  holdfast .*"-UNCERTAIN the connection to the master was lost`),
 	// If they include a transaction that changes the connection, its state is unknown.
-	regexp.MustCompile(`(?is)( 0|BLOCK 0 [^\n]*)( \||\n).*MULTI.*(CLIENT|SELECT|HELLO|AUTH|SUBSCRIBE|UNWATCH).*EXEC.*\nfailover[^\n]*\n=> \w+'s connection is closed: directly false, through holdfast true`),
+	regexp.MustCompile(`(?is)\b(B[LRZ]\w+|BLOCK) .*MULTI.*(CLIENT|SELECT|HELLO|AUTH|SUBSCRIBE|WATCH|MONITOR|READONLY|READWRITE).*EXEC.*\nfailover[^\n]*\n=> \w+'s connection is closed: directly false, through holdfast true`),
 	// After any failover, a cursor that no reply has contained restarts the scan.
 	regexp.MustCompile(`(?is)SCAN (\S+ )?[1-9].*\n  holdfast .*"\*2\\r\\n\$1[1-6]\\r\\n\d{11,16}\\r\\n`),
 	// A command that is retried after a failover sees the type that its key has by then.
