@@ -162,12 +162,13 @@ func (env *testEnv) compare(scenario Scenario, timeout time.Duration) (string, e
 		}
 	}
 	for i, step := range scenario {
+		blocked := env.direct.blockedClients != ""
 		want, got, err := env.runStep(step, timeout)
 		if err != nil {
 			return "", err
 		}
 		if diff := diffOutcomes(want, got); diff != "" {
-			if isKnownDifference(scenario[:i+1], diff) {
+			if isKnownDifference(scenario[:i+1], diff, history{blocked: blocked, failedOver: env.epoch > 1}) {
 				return "", nil
 			}
 			return fmt.Sprintf("step %d (%s): %s", i+1, truncate(step.String()), diff), nil
@@ -187,7 +188,7 @@ func (env *testEnv) compare(scenario Scenario, timeout time.Duration) (string, e
 		return "", err
 	}
 	if diff := diffOutcomes(want, got); diff != "" {
-		if diff = "after disconnecting: " + diff; !isKnownDifference(scenario, diff) {
+		if diff = "after disconnecting: " + diff; !isKnownDifference(scenario, diff, history{}) {
 			return diff, nil
 		}
 	}

@@ -96,8 +96,36 @@ func TestClientReplyIsKnownOnlyInATransaction(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := isKnownDifference(scenario, "a received\n  directly 1\n  holdfast 2"); got != want {
+		if got := isKnownDifference(scenario, "a received\n  directly 1\n  holdfast 2", history{}); got != want {
 			t.Errorf("%q: isKnownDifference = %v", text, got)
+		}
+	}
+}
+
+func TestKnownDifferencesThatDependOnHistory(t *testing.T) {
+	const (
+		closed    = "a's connection is closed: directly false, through holdfast true"
+		restarted = "a received\n  directly \"*2\\r\\n$1\\r\\n0\\r\\n*0\\r\\n\"\n  holdfast \"*2\\r\\n$12\\r\\n123456789012\\r\\n*0\\r\\n\""
+	)
+	for _, c := range []struct {
+		scenario, diff string
+		history        history
+		want           bool
+	}{
+		{"a: BLPOP l 0\na: MULTI | SELECT 1 | EXEC\nfailover", closed, history{blocked: true}, true},
+		{"a: BLPOP l 0\na: MULTI | SELECT 1 | EXEC\nfailover", closed, history{}, false},
+		{"b: BLPOP l 0\na: MULTI | SELECT 1 | EXEC\nfailover", closed, history{blocked: true}, false},
+		{"a: SCAN 2", restarted, history{failedOver: true}, true},
+		{"a: SCAN 2", restarted, history{}, false},
+		{"a: SCAN 0 1000", restarted, history{failedOver: true}, false},
+		{"a: SCAN 2\na: SCAN 0", restarted, history{failedOver: true}, false},
+	} {
+		scenario, err := ParseScenario(c.scenario)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := isKnownDifference(scenario, c.diff, c.history); got != c.want {
+			t.Errorf("%q after %+v: isKnownDifference = %v", c.scenario, c.history, got)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package compare
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -70,10 +71,6 @@ var knownDifferences = []*regexp.Regexp{
 	regexp.MustCompile(`\n=> \w+ received\n  directly (\(\d+ identical frames\) )?<closed>\n  holdfast .*-NOAUTH `),
 	// Commands behind a blocking command may have run, if it was answered just before the failover.
 	regexp.MustCompile(`(?is)( 0|BLOCK 0 [^\n]*)( \||\n).*\nfailover.*\n  holdfast .*"-UNCERTAIN the connection to the master was lost`),
-	// If they include a transaction that changes the connection, its state is unknown.
-	regexp.MustCompile(`(?is)\b(B[LRZ]\w+|BLOCK) .*MULTI.*(CLIENT|SELECT|HELLO|AUTH|SUBSCRIBE|WATCH|MONITOR|READONLY|READWRITE).*EXEC.*\nfailover[^\n]*\n=> \w+'s connection is closed: directly false, through holdfast true`),
-	// After any failover, a cursor that no reply has contained restarts the scan.
-	regexp.MustCompile(`(?is)SCAN (\S+ )?[1-9].*\n  holdfast .*"\*2\\r\\n\$1[1-6]\\r\\n\d{11,16}\\r\\n`),
 	// A command that is retried after a failover sees the type that its key has by then.
 	regexp.MustCompile(`(?is)( 0|BLOCK 0 [^\n]*)( \||\n).*\nfailover[^\n]*\n=> \w+ received\n  directly [^\n]*\n  holdfast [^\n]*"-WRONGTYPE`),
 	// Valkey may parse the commands after a RESET with the limits that applied before it.
@@ -131,14 +128,34 @@ var knownDifferences = []*regexp.Regexp{
 	regexp.MustCompile(`(?is)\nfailover[^\n]*(\n(.*\n)?[^\n]*)?WAIT[^\n]*\n=> \w+ received\n  directly [^\n]*":1\\r\\n"[^\n]*\n  holdfast [^\n]*":0\\r\\n"`),
 }
 
-func isKnownDifference(scenario Scenario, diff string) bool {
+// history is what a scenario's text does not show.
+type history struct {
+	blocked    bool // a client was blocked on the direct side before the last step
+	failedOver bool // holdfast has followed a failover, possibly in an earlier scenario
+}
+
+// restartedScan matches a cursor that no reply has contained. After a failover, it restarts the scan.
+var restartedScan = regexp.MustCompile(`(?i)(\bSCAN|[HSZ]SCAN \S+) [1-9][^\n]*\n=> \w+ received\n[^\n]*\n  holdfast [^\n]*\*2\\r\\n\$1[1-6]\\r\\n\d{11,16}\\r\\n`)
+
+func isKnownDifference(scenario Scenario, diff string, before history) bool {
 	transcript := fmt.Sprintf("\n%s=> %s", scenario, diff)
 	for _, k := range knownDifferences {
 		if k.MatchString(transcript) {
 			return true
 		}
 	}
-	return hasClientReplyInMulti(scenario)
+	return before.failedOver && restartedScan.MatchString(transcript) || before.blocked && lostStateInFailover(scenario, diff) || hasClientReplyInMulti(scenario)
+}
+
+var stateChangeBehindBlocking = regexp.MustCompile(`(?is)\b(B[LRZ]\w+|BLOCK) .*MULTI.*(CLIENT|SELECT|HELLO|AUTH|SUBSCRIBE|WATCH|MONITOR|READONLY|READWRITE).*EXEC`)
+
+// lostStateInFailover reports whether a failover has closed a client that sent a transaction with a
+// change of its state behind a blocking command. That transaction may have run.
+func lostStateInFailover(scenario Scenario, diff string) bool {
+	name, closed := strings.CutSuffix(diff, "'s connection is closed: directly false, through holdfast true")
+	last := len(scenario) - 1
+	own := slices.DeleteFunc(slices.Clone(scenario[:last]), func(step Step) bool { return step.Client != name })
+	return closed && scenario[last].Event == eventFailover && stateChangeBehindBlocking.MatchString(own.String())
 }
 
 // hasClientReplyInMulti reports whether a client sends CLIENT REPLY inside its own MULTI. holdfast
