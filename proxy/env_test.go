@@ -248,11 +248,12 @@ func (env *testEnv) waitUntilServing(addr string) {
 }
 
 // switchMaster has the Sentinel announce a new master, as after a failover led by another Sentinel,
-// and waits until holdfast serves it.
+// and waits until holdfast serves it, so that the next command is not held.
 func (env *testEnv) switchMaster(to string) {
 	env.t.Helper()
 	env.announceMaster(to)
 	env.waitUntilServing(to)
+	env.waitForViewApplied()
 }
 
 // announceMaster has the Sentinel announce a new master under the next epoch.
@@ -334,11 +335,13 @@ func (env *testEnv) counters() Counters {
 	return env.proxy.Stats().Masters[0].Counters
 }
 
-// waitForViewApplied waits until the first loop has the tracker's current View.
+// waitForViewApplied waits until all loops have applied the tracker's current View.
 func (env *testEnv) waitForViewApplied() {
 	env.t.Helper()
-	eventually(env.t, "the loop to apply the View", func() (applied bool) {
-		env.runOnLoop(env.proxy.loops[0], func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
-		return applied
-	})
+	for _, l := range env.proxy.loops {
+		eventually(env.t, "the loop to apply the View", func() (applied bool) {
+			env.runOnLoop(l, func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
+			return applied
+		})
+	}
 }

@@ -65,7 +65,7 @@ func expectCorruptionReported(t *testing.T, l *loop, idle, busy *session) {
 		{"phase:", func() func() { return swap(&idle.phase, phaseWaiting) }},
 		{"membership:", func() func() { return swap(&u.shared.members, nil) }},
 		{"pool key:", func() func() { return swap(&u.shared.pool.key.db, 3) }},
-		{"reply order:", func() func() { return swap(&order.runs.items()[0].count, 2) }},
+		{"reply order:", func() func() { return swap(&order.runs.items()[0].count, order.runs.items()[0].count+1) }},
 		{"pending queue:", func() func() {
 			busy.pending.MarkSent(1)
 			return func() { busy.pending.MarkSent(-1) }
