@@ -52,15 +52,14 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 	if !s.hasPlainState() {
 		return false
 	}
-	login := sessionKey(s).loginKey()
-	if u := s.backend.spares.findByLogin(sessionKey(s)); u != nil {
+	if u := s.backend.spares.findLeasable(s); u != nil {
 		s.backend.spares.remove(u)
 		l.lease(u, s, revoked)
 		return true
 	}
 	for _, pool := range s.backend.sharedPools {
 		for _, u := range pool.upstreams {
-			if pool.key.loginKey() != login || !u.usable() || len(u.shared.members) > 0 && (s.pin.reason == command.PinBlocking || s.pin.reason == command.PinSubscribe) {
+			if !s.mayLease(pool.key) || !u.usable() || len(u.shared.members) > 0 && (s.pin.reason == command.PinBlocking || s.pin.reason == command.PinSubscribe) {
 				continue
 			}
 			if revoked.waiter == nil || revoked.waiter.phase != phaseWaiting {
@@ -74,13 +73,17 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 	return revoked.leased > 0
 }
 
-// findByLogin returns a spare with the same login as k, preferably one whose whole key matches.
-func (p *sparePool) findByLogin(k poolKey) (found *upstream) {
+// mayLease reports whether a connection with this key can serve the session. Commands that are
+// resent would not wait for the reply to a SELECT, and the node may refuse it.
+func (s *session) mayLease(k poolKey) bool {
+	own, p := sessionKey(s), s.pending
+	return k.loginKey() == own.loginKey() && (k.db == own.db || p == nil || p.Len() == 1 && p.Last().Kind.Stateful())
+}
+
+// findLeasable returns a spare that the session may lease, preferably one whose whole key matches.
+func (p *sparePool) findLeasable(s *session) (found *upstream) {
 	for _, u := range *p {
-		if u.key == k {
-			return u
-		}
-		if u.key.loginKey() == k.loginKey() {
+		if s.mayLease(u.key) && (found == nil || found.key != sessionKey(s)) {
 			found = u
 		}
 	}
@@ -115,7 +118,7 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 }
 
 // enqueueRequired is like enqueueInternal for a command without which the connection is useless. If
-// the node refuses it, the session leaves the upstream.
+// the node refuses it, the client is closed.
 func (l *loop) enqueueRequired(s *session, cmd []byte) {
 	l.enqueueInternal(s, cmd)
 	s.pending.Last().SetRequired()

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 
@@ -59,5 +60,44 @@ func TestRevokedLoginKeepsServingConnectedClients(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// The only connection left with a revoked login may be in another database, and the node may refuse
+// the SELECT. The client is closed, and none of its commands runs in the wrong database.
+func TestRefusedSelectOnLeasedConnection(t *testing.T) {
+	for name, resent := range map[string]bool{"new command": false, "resent command": true} {
+		t.Run(name, func(t *testing.T) {
+			node := startRedis(t)
+			admin := dialTo(t, node.Addr)
+			admin.doExpect(ok, strings.Fields("ACL SETUSER u on >pw ~* &* +@all")...)
+			env := newTestEnv(t, node.Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode, cfg.Limits.Loops = config.Shared, 1 })
+			c, peer := env.dial(), env.dial()
+			c.doExpect(ok, "AUTH", "u", "pw")
+			c.doExpect(ok, "SELECT", "3")
+			c.doExpect(ok, "SET", "k", "v")
+			peer.doExpect(ok, "AUTH", "u", "pw")
+			peer.doExpect(pong, "PING")
+			admin.doExpect(ok, strings.Fields("ACL SETUSER u <pw >pw2 -select")...)
+			if resent {
+				admin.doExpect(ok, "CLIENT", "PAUSE", "600000", "WRITE")
+				c.send("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$1\r\nw\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n")
+				env.waitForBlockedClients(node, 1)
+			}
+			for _, m := range regexp.MustCompile(`id=(\d+) .* db=3 `).FindAllStringSubmatch(admin.do("CLIENT", "LIST"), -1) {
+				admin.doExpect(":1\r\n", "CLIENT", "KILL", "ID", m[1])
+			}
+			if resent {
+				c.expectPrefix("-UNCERTAIN")
+			} else {
+				eventually(t, "the loss of the upstream", func() bool { return env.counters().UpstreamsLost > 0 })
+				c.sendCommand("GET", "k")
+			}
+			c.expectClosed()
+			eventually(t, "a client closed for its login", func() bool { return env.counters().Closed["login"] == 1 })
+			if strings.Contains(admin.do("INFO", "commandstats"), "cmdstat_get:") {
+				t.Error("GET ran in database 0")
+			}
+		})
 	}
 }

@@ -183,8 +183,8 @@ func (u *upstream) applySuccess(e *inflight.Entry) {
 func (l *loop) processInternalReply(u *upstream, e *inflight.Entry, typ byte, frame []byte) {
 	s, flags := u.session, e.Flags
 	if e.Required() && typ == '-' {
-		s.ensureState().MarkUnknown()
-		u.setState(upstreamRejected)
+		s.closure.reason = closeLoginRefused
+		u.setState(upstreamDead)
 	}
 	if typ == '-' && bytes.HasPrefix(frame, []byte("-BUSY ")) {
 		u.wrongLabel, u.tainted = true, true

@@ -93,7 +93,7 @@ const (
 	upstreamOpen         upstreamState = iota
 	upstreamSuspended                  // its View is superseded; nothing is written unless the same process is verified again
 	upstreamDraining                   // nothing more is written; sessions leave once their replies have arrived
-	upstreamRejected                   // the node is not a master, or refused a required command; sessions leave immediately
+	upstreamRejected                   // the node is not a master; sessions leave immediately
 	upstreamClosedByNode               // the node closed it; whether that was aimed at this client is not known yet
 	upstreamDead                       // any further data is discarded
 )
