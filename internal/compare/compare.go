@@ -161,6 +161,9 @@ func (env *testEnv) compare(scenario Scenario, timeout time.Duration) (string, e
 			return "", err
 		}
 	}
+	if err := env.awaitVerifiedMaster(); err != nil {
+		return "", err
+	}
 	for i, step := range scenario {
 		blocked := env.direct.blockedClients != ""
 		want, got, err := env.runStep(step, timeout)

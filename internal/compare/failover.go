@@ -92,6 +92,17 @@ func (env *testEnv) promote() error {
 	return nil
 }
 
+// awaitVerifiedMaster makes holdfast notice that the password of an earlier scenario is gone.
+// Otherwise its View could change just as a client is killed, and it would keep that client.
+func (env *testEnv) awaitVerifiedMaster() error {
+	return env.awaitView(serverTimeout, func(v *sentinel.View) bool {
+		if !v.Proven {
+			env.tracker.Doubt(v, "the servers were reset")
+		}
+		return v.Proven
+	})
+}
+
 // awaitView waits until holdfast's View satisfies cond.
 func (env *testEnv) awaitView(timeout time.Duration, cond func(*sentinel.View) bool) error {
 	for deadline := time.Now().Add(timeout * 4); !cond(env.tracker.View()); pollConns(nil, 0, time.Millisecond) {
