@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -230,6 +231,7 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
 	// The limit applies to the client's connections, including those that broke before this command.
 	resendable := cmd.lostConns+cmd.sends <= maxResends && !c.exceedsReplayBytes()
+	tx := cmp.Or(cmd.tx, cmd.guards)
 	switch {
 	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
 		return false
@@ -241,8 +243,10 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return true
 	case c.replicaOnly() && (cmd.script != "" || cmd.args[0] == "PUBLISH") && because(failingOver|unsettled):
 		return true // it ran behind a command that a synchronizing replica refused
-	case c.replicaOnly() && cmd.tx != nil && because(failingOver) && slices.ContainsFunc(cmd.tx.members, (*command).writes):
+	case c.replicaOnly() && tx != nil && because(failingOver) && slices.ContainsFunc(tx.members, (*command).writes):
 		return true // holdfast left a replica that was being promoted, which may have run the transaction
+	case because(failingOver|unsettled) && c.unansweredBytes() > int(cfg.Hold.MaxBytes):
+		return true // holdfast refused the client's held commands, and left its connection
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
 	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
@@ -294,4 +298,14 @@ func (w *world) checkMessage(c *client, frame string) bool {
 	}
 	c.lastMessage[channel] = text
 	return true
+}
+
+// unansweredBytes returns the size of the arguments of the client's unanswered commands.
+func (c *client) unansweredBytes() (n int) {
+	for _, cmd := range c.pending {
+		for _, arg := range cmd.args {
+			n += len(arg)
+		}
+	}
+	return n
 }

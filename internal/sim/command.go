@@ -59,6 +59,7 @@ type command struct {
 	state    connState    // in which the client expects it to run
 	key      string       // with its database, if it is a GET or a SET of a string
 	tx       *transaction // set for MULTI, EXEC, DISCARD and what they enclose
+	guards   *transaction // for WATCH: the transaction that follows
 	want     string       // the reply, if it is known in advance
 	large    bool         // it or its reply may be too large to buffer
 	timeout  time.Duration

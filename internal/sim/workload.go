@@ -260,6 +260,9 @@ func (p *plan) watchedTransaction() {
 func (p *plan) transactionAfter(watch *command) {
 	p.leaveScanDB()
 	p.tx = &transaction{watch: watch}
+	if watch != nil {
+		watch.guards = p.tx
+	}
 	p.tx.multi = p.add(kindMulti, "MULTI")
 	p.tx.multi.want = ok
 	for range 1 + p.rand.IntN(3) {
