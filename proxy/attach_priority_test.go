@@ -32,7 +32,8 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 	for i, c := range clients {
 		c.sendCommand("GET", fmt.Sprint(i))
 	}
-	env.switchMaster(b.Addr())
+	env.announceMaster(b.Addr())
+	env.waitUntilServing(b.Addr())
 	eventually(t, "the failover report, or its task to be queued on the loop", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()

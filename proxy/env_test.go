@@ -335,12 +335,12 @@ func (env *testEnv) counters() Counters {
 	return env.proxy.Stats().Masters[0].Counters
 }
 
-// waitForViewApplied waits until all loops have applied the tracker's current View.
+// waitForViewApplied waits until all loops have applied the current View of the first listener.
 func (env *testEnv) waitForViewApplied() {
 	env.t.Helper()
 	for _, l := range env.proxy.loops {
 		eventually(env.t, "the loop to apply the View", func() (applied bool) {
-			env.runOnLoop(l, func(l *loop) { applied = l.backends[0].view == env.tracker.View() })
+			env.runOnLoop(l, func(l *loop) { applied = l.backends[0].view == l.backends[0].master.tracker.View() })
 			return applied
 		})
 	}

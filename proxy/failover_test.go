@@ -124,7 +124,8 @@ func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 			})
 			<-loopBlocked
 			c.send(encodeCommand("SET k 2"))
-			env.switchMaster(b.Addr())
+			env.announceMaster(b.Addr())
+			env.waitUntilServing(b.Addr())
 			close(viewChanged)
 			<-done
 			if mode == config.Tunnel {
