@@ -186,6 +186,9 @@ func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
 		if strings.Contains(frame, "no replica for") && c.replicaOnly() && w.disturbed(outage, c.busySince-recoveryTime) {
 			return true // holdfast has not yet probed the replica again
 		}
+		if strings.Contains(frame, "has not yet learned") && because(eventsLost) && len(w.failovers) > 0 && w.net.Now() < w.failovers[len(w.failovers)-1].electedAt+revocationTime {
+			return true // the Sentinel that may demote the new master is down or slow
+		}
 		return because(outage) || c.stateRefused || w.awaitsRevocation(c.busySince) || c.replicaOnly() && because(lagging|reloading)
 	case "NOREPLICAS":
 		return (c.acknowledges() || c.listener.MaxUnreplicated > 0 || w.minReplicas > 0) && w.disturbed(outage|lagging, c.busySince-recoveryTime)
