@@ -114,7 +114,7 @@ func TestUnrelatedMasterIsReportedAsLineageBroken(t *testing.T) {
 // Replicas and Sentinels are not reported while they switch to a new master.
 func TestNoReplicaTroublesRightAfterFailover(t *testing.T) {
 	t.Parallel()
-	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Args: []string{"--appendonly", "yes"}}).startHoldfast()
+	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 30 * time.Second, Args: []string{"--appendonly", "yes"}}).startHoldfast()
 	inst.waitUntil(func(troubles []Trouble) bool { return len(troubles) == 0 }, "no troubles")
 	inst.do(inst.Sentinels[:1], "SENTINEL", "FAILOVER", "mymaster")
 	inst.waitUntil(func(troubles []Trouble) bool {
