@@ -97,7 +97,7 @@ func (w *world) checkEOF(c *client) {
 			w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
 		}
 	}
-	if !c.halfClosed || w.disturbed(outage, c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {
+	if !c.halfClosed || w.disturbed(outage, c.busySince) || w.awaitsRevocation(c.busySince) || c.closeReason == "slow" || c.usedLarge || c.blockedAt >= c.busySince {
 		return
 	}
 	if c.replicaOnly() && c.closeReason == "client" && w.disturbed(outage, c.busySince-recoveryTime) {
