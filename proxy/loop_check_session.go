@@ -131,6 +131,7 @@ func (l *loop) checkWait(s *session) error {
 	case s.wait.pool == &probe.sharedPool && !slices.Contains(probe.waiters, s) && !slices.Contains(probe.covered, s):
 		return errors.New("queues: the session waits for an auth probe that does not list it")
 	case s.wait.woken:
+	case s.upstream != nil && s.upstream.state == upstreamSuspended && s.backend.view != s.backend.master.tracker.View(): // onView will wake it
 	case s.isHolding() != s.hasHeldCommand(reason) && (!hasDeadline || reason == s.wait.reason):
 		return fmt.Errorf("deadline: the hold timer disagrees with wait reason %d", reason)
 	case hasDeadline:
