@@ -33,7 +33,7 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 		c.sendCommand("GET", fmt.Sprint(i))
 	}
 	env.announceMaster(b.Addr())
-	env.waitUntilServing(b.Addr())
+	env.waitForServingView(b.Addr())
 	eventually(t, "the failover report, or its task to be queued on the loop", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -238,22 +238,29 @@ func (env *testEnv) waitForView(what string, match func(*sentinel.View) bool) *s
 	}
 }
 
-// waitUntilServing waits until the View is serving with addr as the master.
+// waitForServingView waits until the tracker's View is serving with addr as the master. The loops
+// may not have it yet.
+func (env *testEnv) waitForServingView(addr string) *sentinel.View {
+	env.t.Helper()
+	return env.waitForView("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
+}
+
+// waitUntilServing waits until holdfast serves addr, so that the next command is not held.
 func (env *testEnv) waitUntilServing(addr string) {
 	env.t.Helper()
-	v := env.waitForView("serving "+addr, func(v *sentinel.View) bool { return v.Serving() && v.Master == addr })
+	v := env.waitForServingView(addr)
+	env.waitForViewApplied()
 	if seedSpares {
 		env.addSpares(v)
 	}
 }
 
 // switchMaster has the Sentinel announce a new master, as after a failover led by another Sentinel,
-// and waits until holdfast serves it, so that the next command is not held.
+// and waits until holdfast serves it.
 func (env *testEnv) switchMaster(to string) {
 	env.t.Helper()
 	env.announceMaster(to)
 	env.waitUntilServing(to)
-	env.waitForViewApplied()
 }
 
 // announceMaster has the Sentinel announce a new master under the next epoch.

@@ -51,7 +51,6 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			b.Update(func(st *redistest.NodeState) { st.Role = "slave" })
 			a.Handle("LPUSH", redistest.Raw(queued))
 			incr, exec, large := replyOnSignal(a, "INCR", integer(1)), replyOnSignal(a, "EXEC", array(ok)), replyOnSignal(a, "LPOP", bulk(strings.Repeat("x", 2*maxBufferedReply)))
-			appended := replyOnSignal(a, "APPEND", integer(1))
 			var clients []*client
 			for range 4 {
 				clients = append(clients, env.dial())
@@ -59,7 +58,7 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			c, d, tx, big := clients[0], clients[1], clients[2], clients[3]
 			c.send(encodePipeline("INCR n", "GET k", "SET k 1", "PING", "SET k"))
 			env.awaitCommand(a, "INCR")
-			d.send(encodePipeline("APPEND l 3", "ECHO x"))
+			d.send(encodePipeline("INCR m", "ECHO x"))
 			big.send(encodePipeline("LPOP list", "PING"))
 			tx.send(encodePipeline("MULTI", "LPUSH list x"))
 			tx.expect(ok, queued)
@@ -70,7 +69,6 @@ func TestWriteReplyFromStaleMasterIsUncertain(t *testing.T) {
 			close(incr)
 			close(exec)
 			close(large)
-			close(appended)
 			c.expectPrefix("-UNCERTAIN the master answered")
 			c.expect("$-1\r\n")
 			c.expectPrefix("-UNCERTAIN the master answered")

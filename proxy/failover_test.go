@@ -125,7 +125,7 @@ func TestNoWritesToOldMasterBeforeLoopAppliesView(t *testing.T) {
 			<-loopBlocked
 			c.send(encodeCommand("SET k 2"))
 			env.announceMaster(b.Addr())
-			env.waitUntilServing(b.Addr())
+			env.waitForServingView(b.Addr())
 			close(viewChanged)
 			<-done
 			if mode == config.Tunnel {

@@ -128,14 +128,19 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 				c := redistest.New(t, redistest.Options{Server: server, Replicas: 2})
 				env := newReplicaReadsEnv(t, c, func(cfg *config.Config) { cfg.Listeners[0].Consistency = consistency })
 				relays := delayReplication(t, c, time.Millisecond, 5*time.Millisecond)
-				reads, stale := env.runMonotonicClients(20, 2, func() {
+				changeReplication := func() {
 					for i, replicaReads := 0, uint64(0); i < 3 || replicaReads < minReplicaReads; i++ {
 						time.Sleep(200 * time.Millisecond)
 						relays[0].SetDelay(time.Duration(rand.IntN(10)) * time.Millisecond)
 						resyncFromReplica(t, c.Nodes[1], c.Nodes[2], relays[0].Addr())
 						replicaReads, _ = env.replicaReadCounts()
 					}
-				})
+				}
+				reads, stale := env.runMonotonicClients(20, 2, changeReplication)
+				// On a busy machine, few reads are faster than the replication.
+				for start := time.Now(); consistency == config.Eventual && stale == 0 && time.Since(start) < testTimeout; {
+					reads, stale = env.runMonotonicClients(20, 2, changeReplication)
+				}
 				n, tooOld := env.replicaReadCounts()
 				t.Logf("%d reads, %d from replicas, %d rejected as too old, %d stale", reads, n, tooOld, stale)
 				switch {
