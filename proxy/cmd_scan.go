@@ -61,7 +61,8 @@ type OpenCursor struct {
 
 // cursorTable is a Cursors that all loops share.
 type cursorTable struct {
-	mu sync.Mutex
+	mu       sync.Mutex
+	exported bool // a new process has a copy, and may miss a later change of server
 	Cursors
 }
 
@@ -157,7 +158,7 @@ func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) ui
 	}
 	id := sc.cursorID(cursor)
 	entry, known := c.Open[id]
-	if sc.serverTag() == uint64(server) || known && entry.Server != server { // the scan is already tagged, or a stale scan has the same cursor
+	if sc.serverTag() == uint64(server) || known && entry.Server != server || c.exported && c.First == noServer { // already tagged, or the table cannot tell
 		return tag | cursor
 	}
 	c.put(id, OpenCursor{server, entry.Scans + 1})
@@ -200,7 +201,7 @@ func (p *Proxy) Cursors() map[string]Cursors {
 	byMaster := map[string]Cursors{}
 	for _, m := range p.masters {
 		m.cursors.mu.Lock()
-		byMaster[m.name] = Cursors{m.cursors.First, maps.Clone(m.cursors.Open)}
+		byMaster[m.name], m.cursors.exported = Cursors{m.cursors.First, maps.Clone(m.cursors.Open)}, true
 		m.cursors.mu.Unlock()
 	}
 	return byMaster

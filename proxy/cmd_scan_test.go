@@ -260,3 +260,15 @@ func TestUnknownCursorAfterReturnToFirstMaster(t *testing.T) {
 	env.switchMaster(one.Addr)
 	sc.scanToEnd(env.dial())
 }
+
+// TestCursorFromSecondMasterDuringReload covers a failover that is revoked while the new process
+// starts. That process has inherited neither the cursor nor the change of server.
+func TestCursorFromSecondMasterDuringReload(t *testing.T) {
+	env, one, two := newScanEnv(t, 0)
+	inherited := env.proxy.Cursors()
+	env.switchMaster(two.Addr)
+	sc := newScanIterator(t, "key", 100).scanHalf(env.dial())
+	env.switchMaster(one.Addr)
+	env.runOnLoop(env.proxy.loops[0], func(*loop) { env.proxy.InheritCursors(inherited) })
+	sc.scanToEnd(env.dial())
+}
