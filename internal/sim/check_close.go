@@ -76,6 +76,8 @@ func (w *world) looksLikeKill(c *client, since time.Duration) bool {
 		return true // a probe that cannot log in does not see the run ID
 	case c.replicaOnly() && w.disturbed(failingOver|unsettled, since) && w.hasOutdatedLogin(c.holdfast):
 		return true // nor does it see that the replica has a new master
+	case c.replicaOnly() && w.disturbed(failingOver, since) && w.disturbed(partitioned, since):
+		return true // the close arrived after holdfast had seen the replica's new master
 	case c.replicaOnly():
 		return w.cluster.RepeatedReplicaOfAt > max(since, 0)
 	case w.disturbed(partitioned, since): // the close may arrive long after the promotion
