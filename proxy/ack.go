@@ -189,7 +189,7 @@ func (l *loop) onAckResult(acks *ackTracker, result ackResult, err error) {
 		acks.retry.delay(l.now, ackWaitTimeout)
 	}
 	l.releaseConfirmed(acks, func(w *unconfirmedWrite) bool {
-		return valid && w.requestSeq <= acks.requestSeq && w.replicas <= result.acked && sameProcess(w.view, v)
+		return valid && w.requestSeq <= acks.requestSeq && w.replicas <= result.acked && sameMaster(w.view, v)
 	})
 }
 
@@ -201,7 +201,7 @@ func (l *loop) applyViewToAcks(backend *backend) {
 		if !backend.view.Serving() {
 			continue
 		}
-		if otherProcess(backend.view, acks.view) {
+		if otherMaster(backend.view, acks.view) {
 			l.cancelAckRequest(acks)
 			acks.Progress = replication.Progress{}
 		}

@@ -29,7 +29,7 @@ var errControlConnBroken = errors.New("the master closed the control connection 
 // sendAckRequest sends the current ack request, or dials a control connection for it.
 func (l *loop) sendAckRequest(acks *ackTracker) {
 	cc := acks.control
-	if cc == nil || !sameProcess(cc.view, acks.request.view) {
+	if cc == nil || !sameMaster(cc.view, acks.request.view) {
 		l.closeControlConn(acks)
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.request.view, cancel: cancel}

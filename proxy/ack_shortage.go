@@ -42,7 +42,7 @@ func (l *loop) hasReplicaShortage(s *session) bool {
 // Otherwise the next write, which may come much later, could be refused because of a problem that
 // no longer exists.
 func (acks *ackTracker) applyResult(v *sentinel.View, linked int, confirmed bool, err error, now instant) {
-	if otherProcess(acks.view, v) {
+	if otherMaster(acks.view, v) {
 		return
 	}
 	if err != nil {

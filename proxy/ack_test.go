@@ -268,6 +268,21 @@ func TestAckTimeoutAppliesWhileRequestIsInFlight(t *testing.T) {
 	env.dial().doExpectPrefix("-UNCERTAIN executed", "SET", "k", "1")
 }
 
+// TestMasterThatWasReplicaConfirmsNoEarlierWrite covers a master that has discarded the write in a
+// full resync, and whose replicas then confirm its new offset.
+func TestMasterThatWasReplicaConfirmsNoEarlierWrite(t *testing.T) {
+	env, a, _ := newTwoNodeEnv(t, withAcknowledge(1, testTimeout))
+	a.Handle("PUBLISH", redistest.Raw(integer(0)))
+	a.Handle("WAIT", redistest.Raw(integer(0)))
+	c := env.dial()
+	c.sendCommand("SET", "k", "1")
+	env.awaitCommand(a, "WAIT")
+	env.promoteAgain(a)
+	a.Handle("WAIT", redistest.Raw(integer(1)))
+	c.expectPrefix("-UNCERTAIN executed, but the master was lost")
+	c.doExpect(ok, "SET", "k", "2")
+}
+
 // TestShutdownClosesBusyControlConn stops the proxy while an ack request is in flight. The leak
 // check at the end of the test verifies that the connection was closed.
 func TestShutdownClosesBusyControlConn(t *testing.T) {

@@ -126,7 +126,7 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 // because an error would lose the data in it.
 func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired bool, errReply []byte) {
 	v, limit := acks.backend.view, time.Duration(acks.listener.cfg.AcknowledgeTimeout)
-	masterLost, deadline := v.Serving() && otherProcess(v, w.view), w.repliedAt.Add(limit)
+	masterLost, deadline := v.Serving() && otherMaster(v, w.view), w.repliedAt.Add(limit)
 	switch {
 	case !masterLost && now < deadline:
 		return false, nil

@@ -21,7 +21,6 @@ type backend struct {
 	failoverNotice   *failoverNotice    // the last failover announced to clients, or nil
 	lastMaster       string             // address of the last serving master
 	masterChangedAt  instant            // when lastMaster last changed; zero if never
-	masterChangedSeq uint64             // number of the View in which it did
 	counters         backendCounters    // statistics of this master's clients and commands
 	latency          latencyStats       // command latencies
 	publishedLatency atomic.Pointer[latencyStats]

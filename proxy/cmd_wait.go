@@ -22,7 +22,7 @@ var unreachableUpstream = &upstream{view: &sentinel.View{}}
 
 // recordWrite records that the session's writes now go to a different upstream, u.
 func (st *sendState) recordWrite(u *upstream) {
-	st.multipleUpstreams = st.writeUpstream != nil && sameProcess(st.writeUpstream.view, u.view)
+	st.multipleUpstreams = st.writeUpstream != nil && sameMaster(st.writeUpstream.view, u.view)
 	st.writeUpstream = u
 }
 
@@ -33,7 +33,7 @@ func (l *loop) handleWait(s *session, frame []byte) (handled bool) {
 	switch {
 	case lastWrite == nil: // the session has written nothing
 	case lastWrite == s.upstream && !s.lastSend.multipleUpstreams || s.state.InMulti() || !inflight.IsValidWait(frame):
-	case !sameProcess(lastWrite.view, s.upstream.view) || s.backend.masterChangedAfter(lastWrite.view):
+	case !sameMaster(lastWrite.view, s.upstream.view):
 		// The master that took the write is gone. Forward the WAIT anyway, so that the new master
 		// checks the client's permission.
 		l.enqueue(s, command.Wait, frame)

@@ -35,7 +35,7 @@ func viewOf(p *snapshot.Process, current *sentinel.View) *sentinel.View {
 	}
 	previous := *current
 	previous.Seq, previous.Master, previous.RunID = 0, p.Node, p.RunID
-	if current.Serving() && (!otherProcess(current, &previous) || p.RunID != "" && p.RunID == current.RunID) {
+	if current.Serving() && (!otherMaster(current, &previous) || p.RunID != "" && p.RunID == current.RunID) {
 		return current
 	}
 	return &previous

@@ -435,17 +435,36 @@ func TestWaitOnDemotedMasterReturnsZero(t *testing.T) {
 	}
 }
 
+// promoteAgain makes the master report that it has been a replica, and waits until holdfast notices.
+func (env *testEnv) promoteAgain(master *redistest.ScriptedNode) {
+	env.t.Helper()
+	before := env.tracker.View()
+	master.Update(func(st *redistest.NodeState) { st.PrevID = strings.Repeat("1", 40) })
+	env.tracker.Doubt(before, "test")
+	env.waitForView("a new View", func(v *sentinel.View) bool { return v != before })
+	env.waitUntilServing(master.Addr())
+}
+
 // TestWaitAfterReturnOfFormerMasterReturnsZero covers a master that may have lost the write while it
-// was a replica.
+// was a replica, whether or not holdfast has seen the other master.
 func TestWaitAfterReturnOfFormerMasterReturnsZero(t *testing.T) {
-	env, a, b := newTwoNodeEnv(t)
-	a.Handle("WAIT", redistest.Raw(integer(1)))
-	c := env.dial()
-	c.doExpect(ok, "SET", "k", "1")
-	env.switchMaster(b.Addr())
-	c.doExpect(pong, "PING")
-	env.switchMaster(a.Addr())
-	c.doExpect(integer(0), "WAIT", "1", "100")
+	for _, seen := range []bool{true, false} {
+		t.Run(fmt.Sprint("seen=", seen), func(t *testing.T) {
+			env, a, b := newTwoNodeEnv(t)
+			a.Handle("WAIT", redistest.Raw(integer(1)))
+			c := env.dial()
+			c.doExpect(ok, "SET", "k", "1")
+			if seen {
+				env.switchMaster(b.Addr())
+				c.doExpect(pong, "PING")
+				a.Update(func(st *redistest.NodeState) { st.PrevID = strings.Repeat("1", 40) })
+				env.switchMaster(a.Addr())
+			} else {
+				env.promoteAgain(a)
+			}
+			c.doExpect(integer(0), "WAIT", "1", "100")
+		})
+	}
 }
 
 // TestReadOnlyTransactionOutlastsRefusals checks that refusals of an earlier write do not count as

@@ -15,7 +15,7 @@ import (
 // upstream is a connection to a node, created under one View. It never changes nodes: once its View
 // is superseded, nothing more is written, and it only delivers the replies in flight. If the next
 // View verifies the same server process, the upstream continues under that View; see
-// resumeIfSameProcess.
+// resumeIfSameMaster.
 type upstream struct {
 	role    upstreamRole
 	session *session     // roleExclusive: its session; roleShared: the session whose reply is being handled

@@ -41,16 +41,10 @@ func (backend *backend) recordMaster(v *sentinel.View, now instant) {
 		return
 	}
 	if backend.lastMaster != "" {
-		backend.masterChangedAt, backend.masterChangedSeq = now, v.Seq
+		backend.masterChangedAt = now
 	}
 	backend.master.cursors.recordServer(v)
 	backend.lastMaster = v.Master
-}
-
-// masterChangedAfter reports whether another node has served since v, even if v's master is back. It
-// returns false for a View from before a handover, which has no number.
-func (backend *backend) masterChangedAfter(v *sentinel.View) bool {
-	return v.Seq != 0 && v.Seq < backend.masterChangedSeq
 }
 
 // masterChangedWithin reports whether the serving master changed less than window ago.
@@ -64,7 +58,7 @@ func (l *loop) applyViewToShared(backend *backend, v *sentinel.View) {
 	for _, pool := range backend.sharedPools {
 		for _, u := range pool.upstreams {
 			switch {
-			case u.resumeIfSameProcess(v):
+			case u.resumeIfSameMaster(v):
 			case v.Serving():
 				u.setState(upstreamDraining)
 			default:
@@ -104,7 +98,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 	switch {
 	case u.state == upstreamClosedByNode:
 		l.closeOrReconnect(u)
-	case u.resumeIfSameProcess(v):
+	case u.resumeIfSameMaster(v):
 		l.flush(s)
 	case v.Serving() && u.isShared(), !v.Serving() && !s.listener.tunnel && s.awaitsReplica():
 		l.leaveUpstream(s)
@@ -116,10 +110,10 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 	}
 }
 
-// resumeIfSameProcess reopens the upstream under a new View if that View serves the same process,
+// resumeIfSameMaster reopens the upstream under a new View if that View serves the same master,
 // and reports whether it did.
-func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
-	if !v.Serving() || !sameProcess(v, u.view) || u.state > upstreamSuspended {
+func (u *upstream) resumeIfSameMaster(v *sentinel.View) bool {
+	if !v.Serving() || !sameMaster(v, u.view) || u.state > upstreamSuspended {
 		return false
 	}
 	u.view, u.closedBeforeResume = v, u.isExclusive() && sys.PeerClosed(u.fd)
@@ -127,15 +121,16 @@ func (u *upstream) resumeIfSameProcess(v *sentinel.View) bool {
 	return true
 }
 
-// sameProcess reports whether two Views are known to have the same master process.
-func sameProcess(a, b *sentinel.View) bool {
-	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != ""
+// sameMaster reports whether two Views are known to have the same master: one process, which has
+// not been a replica in between.
+func sameMaster(a, b *sentinel.View) bool {
+	return a == b || a.Master == b.Master && a.RunID == b.RunID && a.RunID != "" && a.Promotion == b.Promotion
 }
 
-// otherProcess reports whether two Views are known to have different master processes. If a run id
-// is missing, both it and sameProcess can be false.
-func otherProcess(a, b *sentinel.View) bool {
-	return a.Master != b.Master || a.RunID != b.RunID && a.RunID != "" && b.RunID != ""
+// otherMaster reports whether two Views are known to have different masters. If a run id is
+// missing, both it and sameMaster can be false.
+func otherMaster(a, b *sentinel.View) bool {
+	return a.Master != b.Master || (a.RunID != b.RunID || a.Promotion != b.Promotion) && a.RunID != "" && b.RunID != ""
 }
 
 // awaitsReplica reports whether a client is waiting for replies from a replica. A replica that no

@@ -152,6 +152,7 @@ func (m *stateMachine) setState(s State, p probeResult, reason string) {
 	}
 	next.State, next.Epoch, next.Master, next.Failover = s, m.epoch, m.addr, m.failoverNumber()
 	next.Proven, next.RunID, next.Stream = p.status == statusMaster, p.runID, p.history.id
+	next.Promotion = cmp.Or(p.history.prevID, next.Promotion) // Redis clears it when it frees the backlog
 	if m.reason = reason; next.sameAs(&m.view) {
 		return
 	}

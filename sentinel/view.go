@@ -31,8 +31,8 @@ func (s State) String() string {
 func (s State) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
 
 // View describes which node is master at one point in time. Apart from Replicas it is immutable. A
-// newer View supersedes it when State, Epoch, Master, Proven, RunID or Overtaken changes, but never
-// for a new Reason alone.
+// newer View supersedes it when State, Epoch, Master, Proven, RunID, Promotion or Overtaken changes,
+// but never for a new Reason alone.
 type View struct {
 	Name   string // the name under which the Sentinels monitor the master
 	Seq    uint64 // increases by one with each View
@@ -44,6 +44,10 @@ type View struct {
 	Stream string    // the master's replication id when the View was created; "" if unknown
 	Reason string    // explains this View to an operator
 	Since  time.Time // time of publication
+
+	// Promotion changes when a promoted master is served. If it differs for the same RunID, that
+	// process has been a replica in between, and may have discarded earlier writes.
+	Promotion string
 
 	// Failover is the number of the latest failover that has begun, or 0 if there has been none.
 	// Unless the View is serving, that failover is still in progress. The number correlates the
@@ -75,7 +79,7 @@ func (v *View) Serving() bool { return v.State == Serving }
 // have been promoted. From then on, that master's reply to a write is not an acknowledgement,
 // because the next master may never see the write.
 func (v *View) MayHaveReplaced(older *View, now time.Time) bool {
-	return v.Master != older.Master || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
+	return v.Master != older.Master || older.RunID != "" && v.Promotion != older.Promotion || !v.Overtaken.IsZero() && !now.Before(v.Overtaken)
 }
 
 // Superseded returns a channel that is closed when a newer View is published. To see every change,
@@ -85,5 +89,5 @@ func (v *View) Superseded() <-chan struct{} { return v.superseded }
 // sameAs reports whether v and other agree in all fields whose change requires a new View.
 func (v *View) sameAs(other *View) bool {
 	return v.State == other.State && v.Epoch == other.Epoch && v.Master == other.Master && v.Proven == other.Proven && v.RunID == other.RunID &&
-		v.Overtaken.Equal(other.Overtaken)
+		v.Promotion == other.Promotion && v.Overtaken.Equal(other.Overtaken)
 }

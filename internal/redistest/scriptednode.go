@@ -14,6 +14,7 @@ import (
 type NodeState struct {
 	Role     string   // "master" or "slave", as in ROLE and INFO; HELLO reports "replica"
 	RunID    string   // INFO server
+	PrevID   string   // master_replid2, which changes with each promotion; not reported if empty
 	Offset   int64    // replication offset
 	Replicas []string // master only: host:port of each replica
 	Master   string   // replica only: host:port of its master
@@ -125,6 +126,9 @@ func (n *ScriptedNode) handleInfo(c *Conn, _ []string) {
 		line("slave%d:ip=%s,port=%s,state=online,offset=%d,lag=0", i, host, port, st.Offset)
 	}
 	line("master_failover_state:no-failover\r\nmaster_replid:%040d\r\nmaster_repl_offset:%d", 0, st.Offset)
+	if st.PrevID != "" {
+		line("master_replid2:%s", st.PrevID)
+	}
 	c.WriteBulkString(b.String())
 }
 
