@@ -248,6 +248,8 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return true // it ran behind a command that a synchronizing replica refused
 	case c.replicaOnly() && tx != nil && because(failingOver) && slices.ContainsFunc(tx.members, (*command).writes):
 		return true // holdfast left a replica that was being promoted, which may have run the transaction
+	case c.replicaOnly() && because(failingOver) && c.exceedsReplayBytes():
+		return true // Sentinel closed the replica's connections, and holdfast had not kept the command
 	case because(failingOver|unsettled) && c.unansweredBytes() > int(cfg.Hold.MaxBytes):
 		return true // holdfast refused the client's held commands, and left its connection
 	}
