@@ -219,7 +219,7 @@ func (l *loop) attachExclusive(req dialRequest, c *connect.Conn) {
 	if u == nil {
 		return
 	}
-	u.stateVersion, u.tainted = req.stateVersion, s.state.Tracks()
+	u.stateVersion, u.tainted = req.stateVersion, u.tainted || s.state.Tracks()
 	if req.stateVersion != s.state.Version() || !l.attachTo(s, u) { // the session's state changed during the dial
 		l.closeUpstream(u)
 		l.tryAttach(s)

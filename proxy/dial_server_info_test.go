@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"holdfast/config"
 	"holdfast/internal/redistest"
 	"holdfast/sentinel"
 )
@@ -95,6 +96,36 @@ func TestServerInfoIsLoadedAfterBusyNode(t *testing.T) {
 	if !loaded.Load() {
 		t.Error("the script was not loaded")
 	}
+}
+
+// A connection that was opened while the node was busy must not become a spare, because its next
+// client would not wait for the scripts.
+func TestScriptsAreLoadedAfterKilledScript(t *testing.T) {
+	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
+	a.Handle("EVAL", redistest.OK)
+	var killed, loaded atomic.Bool
+	b.Handle("SCRIPT", func(c *redistest.Conn, args []string) {
+		if args[1] == "KILL" {
+			killed.Store(true)
+		} else if !killed.Load() {
+			c.WriteError("BUSY running a script")
+			return
+		}
+		loaded.Store(args[1] == "LOAD")
+		redistest.OK(c, args)
+	})
+	b.Handle("EVALSHA", func(c *redistest.Conn, args []string) {
+		if !loaded.Load() {
+			c.WriteError("NOSCRIPT No matching script")
+			return
+		}
+		redistest.OK(c, args)
+	})
+	c := env.dial()
+	c.doExpect(ok, "EVAL", "return 1", "0")
+	env.switchMaster(b.Addr())
+	c.doExpect(ok, "SCRIPT", "KILL")
+	c.doExpect(ok, "EVALSHA", "sha", "0")
 }
 
 // A node refuses SCRIPT LOAD while it loads its data, which the probe does not see if it cannot log

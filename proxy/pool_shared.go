@@ -153,7 +153,7 @@ func (l *loop) retire(u *upstream) {
 	pool.upstreams = slices.DeleteFunc(pool.upstreams, func(other *upstream) bool { return other == u })
 	u.backend.removePoolIfEmpty(pool)
 	l.proxy.sharedUpstreams.Add(-1)
-	reusable := u.isReusable() && !u.tainted && u.shared.replyOrder.empty()
+	reusable := u.isReusable() && u.shared.replyOrder.empty()
 	u.role, u.session, u.shared = roleSpare, nil, nil
 	if reusable {
 		u.key = pool.key

@@ -101,12 +101,12 @@ func (l *loop) releaseAsSpare(u *upstream, s *session) {
 	l.putSpare(u)
 }
 
-// putSpare adds an upstream to the spares, or closes it if the pool is full or its View has been
-// superseded.
+// putSpare adds an upstream to the spares, or closes it if it is tainted, the pool is full or its
+// View has been superseded.
 func (l *loop) putSpare(u *upstream) {
 	u.endLease()
 	u.role, u.session = roleSpare, nil
-	if len(u.backend.spares) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
+	if u.tainted || len(u.backend.spares) >= maxSpares || u.backend.view != u.view || !u.view.Serving() {
 		l.closeUpstream(u)
 		return
 	}

@@ -68,6 +68,7 @@ type Conn struct {
 	TLS           *tlsio.Conn // nil without TLS
 	RoleVerified  bool
 	LoginRequired bool   // the node requires a login, and the connection has none
+	NodeBusy      bool   // a script kept the node from loading the server info, so a later client needs a new connection
 	Messages      []byte // messages for the client that arrived during or after the replay
 }
 

@@ -92,7 +92,7 @@ func (h *handshake) ensureServerInfo(ctx context.Context) error {
 		case attempt == nil:
 			denied, err := h.fetchServerInfo()
 			h.Server.loader.finish(user, denied, err == nil)
-			if err == errServerInfoBusy {
+			if h.result.NodeBusy = err == errServerInfoBusy; h.result.NodeBusy {
 				return nil // the client may want to send SCRIPT KILL
 			}
 			return err
