@@ -189,6 +189,11 @@ failover:
   # within this time and the old master is still a master, it gets commands again.
   # 100ms to 10m.
   fence_timeout: 5s
+  # What to do if the master's process has died (docs/crashes.md).
+  # wait: the Sentinels fail over after down-after-milliseconds.
+  # request: ask a Sentinel for a failover as soon as it would promote a replica with all
+  #   replicated data. Can lose more writes with appendonly and a quick restart.
+  on_crash: wait
   # What to do if a master's data does not continue the previous master's: it restarted
   # empty or from an old snapshot, or has an unrelated data set.
   # warn: serve it, and report it in the log, metrics and status.

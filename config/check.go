@@ -24,6 +24,7 @@ func (ld *loader) check() {
 
 	checkOneOf(ld, "failover.release", &ld.Failover.Release, Confirmed, Promoted)
 	checkOneOf(ld, "failover.lineage", &ld.Failover.Lineage, LineageWarn, LineageRequire)
+	checkOneOf(ld, "failover.on_crash", &ld.Failover.OnCrash, OnCrashWait, OnCrashRequest)
 	checkOneOf(ld, "log.level", &ld.Log.Level, "debug", "info", "warn", "error")
 	checkOneOf(ld, "log.format", &ld.Log.Format, "auto", "json", "console")
 

@@ -175,6 +175,15 @@ const (
 	LineageRequire Lineage = "require" // do not use the master until an operator intervenes
 )
 
+// OnCrash selects what holdfast does when the master has crashed.
+type OnCrash string
+
+// The crash policies.
+const (
+	OnCrashWait    OnCrash = "wait"    // wait until the Sentinels consider the master down
+	OnCrashRequest OnCrash = "request" // ask a Sentinel for a failover as soon as that is safe
+)
+
 // Failover configures the behavior during a change of master.
 type Failover struct {
 	Lineage         Lineage  `yaml:"lineage"`
@@ -186,6 +195,8 @@ type Failover struct {
 	// ReissueBlocking resends BLPOP and similar commands to the new master, even though the old
 	// master may have popped an element whose reply was lost.
 	ReissueBlocking bool `yaml:"reissue_blocking"`
+
+	OnCrash OnCrash `yaml:"on_crash"`
 }
 
 // Limits bounds the use of memory and file descriptors.
@@ -233,7 +244,7 @@ func Default() Config {
 	return Config{
 		Sentinel: Sentinel{PollInterval: Duration(time.Second), Timeout: Duration(time.Second)},
 		Hold:     Hold{MaxWait: Auto, MaxBytes: 256 << 20},
-		Failover: Failover{Release: Confirmed, Lineage: LineageWarn, FenceTimeout: Duration(5 * time.Second), ReissueBlocking: true},
+		Failover: Failover{Release: Confirmed, Lineage: LineageWarn, FenceTimeout: Duration(5 * time.Second), ReissueBlocking: true, OnCrash: OnCrashWait},
 		Limits:   Limits{MaxClients: 10000, ClientBuffer: 1 << 20, ReplayBytes: 1 << 20},
 		Drain:    Drain{Timeout: Duration(10 * time.Second)},
 		Handover: Handover{Linger: Duration(time.Hour)},

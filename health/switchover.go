@@ -120,7 +120,7 @@ func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, e
 	if opts.Master == "" {
 		return opts, false, errors.New("missing parameter master; use /switchover?master=NAME")
 	}
-	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "if_local": &ifLocal} {
+	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "late_demotion": &opts.LateDemotion, "if_local": &ifLocal} {
 		if value := query.Get(name); value != "" {
 			if *dest, err = strconv.ParseBool(value); err != nil {
 				return opts, false, fmt.Errorf("%s must be true or false, not %q", name, value)

@@ -173,6 +173,18 @@ type MasterStats struct {
 	Probes        map[string]uint64 // by result: master, replica, loading, locked, mute, silent, gone
 	Events        map[string]uint64 // by channel
 	Disbelieved   map[string]uint64 // rejected reports, by reason
+
+	// With failover.on_crash: request. Only Group.Stats sets these.
+	Request  FailoverRequest // the one that holdfast is waiting to send, or else the last one sent; zero if there is none
+	Requests uint64          // failover requests sent
+}
+
+// FailoverRequest describes a failover that holdfast has requested, or is waiting to request.
+type FailoverRequest struct {
+	Cause    string    `json:"cause"`              // why a failover is needed
+	Waiting  string    `json:"waiting,omitempty"`  // why it has not been requested yet; omitted once it has
+	Sentinel string    `json:"sentinel,omitempty"` // the Sentinel that was asked
+	At       time.Time `json:"at,omitzero"`        // when it was asked
 }
 
 // counters contains the counters that MasterStats exposes.

@@ -36,6 +36,15 @@ type Switchover struct {
 	Drain func(ctx context.Context) error
 	// Say receives one line of progress output for each step.
 	Say func(line string)
+
+	// LateDemotion leaves the old master in its role until after the promotion. The other nodes
+	// then usually need a full copy of the data set.
+	LateDemotion bool
+	// FinishWatches makes clients wait before they begin a transaction with WATCH, until resume is
+	// called. It returns when no such transaction is open or ctx is done. It may be nil.
+	FinishWatches func(ctx context.Context) (resume func())
+	// CountWatches returns the number of clients with a WATCH in force. It may be nil.
+	CountWatches func(ctx context.Context) int
 }
 
 // switchover is the state of a running Switchover.

@@ -46,6 +46,7 @@ func switchoverCommand(flags *flag.FlagSet) action {
 	ifLocal := flags.Bool("if-local", false, "switch over only if the master runs on this machine, and otherwise exit with 0; for stop hooks")
 	dryRun := flags.Bool("dry-run", false, "run the checks without switching over")
 	fence := flags.Bool("fence-writers", false, "make the old master reject writes from clients that bypass this holdfast")
+	late := flags.Bool("late-demotion", false, "demote the old master after the promotion instead of before it; the other nodes then usually need a full copy")
 	timeout := flags.Duration("timeout", 30*time.Second, "abort the switchover if it takes longer than this `duration`, from 1s to 5m")
 	return targetAction(flags, func(ctx context.Context, target, master string, out streams) int {
 		st, _, err := control.Fetch[switchoverStatus](ctx, target, "/status")
@@ -67,7 +68,7 @@ func switchoverCommand(flags *flag.FlagSet) action {
 		}
 		query := url.Values{
 			"master": {master}, "to": {*to}, "if_local": {strconv.FormatBool(*ifLocal)}, "timeout": {timeout.String()},
-			"dry_run": {strconv.FormatBool(*dryRun)}, "fence_writers": {strconv.FormatBool(*fence)},
+			"dry_run": {strconv.FormatBool(*dryRun)}, "fence_writers": {strconv.FormatBool(*fence)}, "late_demotion": {strconv.FormatBool(*late)},
 		}
 		ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
