@@ -78,7 +78,7 @@ const maxShortHold = 5 * time.Second
 // promoted replica.
 func (m *stateMachine) shortAlertDeadline() time.Time {
 	t, f, status := m.tallySentinels(), m.activeFence(), m.probes[m.addr].status
-	if m.opts.fenceTimeout > maxShortHold || m.conflict != "" || m.lineage.Refused || m.partitionReason(t) != "" {
+	if m.opts.fenceTimeout > maxShortHold || m.conflict != "" || m.lineageRefusal() != "" || m.partitionReason(t) != "" {
 		return time.Time{}
 	}
 	alive := (status == statusMaster || status == statusAuthRequired) && m.downVotes(t) == 0

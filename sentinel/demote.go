@@ -123,7 +123,6 @@ func (p prober) demote(ctx context.Context, d demotion) demotionResult {
 	}
 	if result.skipReason = d.unsafeReason(oldProbe, newProbe); result.skipReason == "" {
 		p.makeReplica(ctx, &result)
-		result.demoted = result.err == nil
 	}
 	return result
 }
@@ -136,11 +135,12 @@ func (p probeResult) notMasterReason() string {
 	return p.reason
 }
 
-// makeReplica makes the old master a replica, and sets the errors in result. It sends the same
+// makeReplica makes the old master a replica, and fills in result. It sends the same
 // transaction as Sentinel (sentinelSendSlaveOf), which disconnects the clients and saves the new
 // role. Saving is necessary because Sentinel finds nothing to correct afterwards and so would not
 // do it.
 func (p prober) makeReplica(ctx context.Context, result *demotionResult) {
+	defer func() { result.demoted = result.err == nil }()
 	host, port, err := net.SplitHostPort(result.announcedMaster)
 	if err != nil {
 		result.err = err
@@ -176,19 +176,29 @@ func (p prober) makeReplica(ctx context.Context, result *demotionResult) {
 // still has the expected run id.
 func (p prober) withOldMaster(ctx context.Context, d demotion, do func(*node.Conn) error) error {
 	return p.withConn(ctx, d.oldMaster, func(c *node.Conn) error {
-		reply, err := c.Do("INFO", "server")
-		if err != nil {
+		if err := checkRunID(c, d.runID); err != nil {
 			return err
-		}
-		info := make(map[string]string)
-		if err := reply.Info(info); err != nil {
-			return err
-		}
-		if info["run_id"] != d.runID {
-			return errors.New("the node has just restarted")
 		}
 		return do(c)
 	})
+}
+
+var errRestarted = errors.New("the node has just restarted")
+
+// checkRunID checks that c is connected to the process with this run id.
+func checkRunID(c *node.Conn, runID string) error {
+	reply, err := c.Do("INFO", "server")
+	if err != nil {
+		return err
+	}
+	info := make(map[string]string)
+	if err := reply.Info(info); err != nil {
+		return err
+	}
+	if info["run_id"] != runID {
+		return errRestarted
+	}
+	return nil
 }
 
 // warnUnsaved logs a demotion that a restart of the node would undo, or that left clients connected.

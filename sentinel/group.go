@@ -18,15 +18,16 @@ import (
 
 // Group monitors one set of Sentinels and tracks all configured masters.
 type Group struct {
-	conf      config.Sentinel
-	log       zerolog.Logger
-	sentinels node.Servers
-	nodes     node.Servers
-	resolver  *addrResolver
-	names     []string
-	trackers  map[string]*Tracker
-	selectors map[string]*ReplicaSelector // by master name, for listeners with role: replica
-	tlsKeys   map[string]*config.Keys     // holdfast's certificates for Sentinels and nodes, by configuration section
+	conf       config.Sentinel
+	log        zerolog.Logger
+	sentinels  node.Servers
+	nodes      node.Servers
+	resolver   *addrResolver
+	names      []string
+	trackers   map[string]*Tracker
+	requesters map[string]*requester       // by master name; empty unless failover.on_crash is request
+	selectors  map[string]*ReplicaSelector // by master name, for listeners with role: replica
+	tlsKeys    map[string]*config.Keys     // holdfast's certificates for Sentinels and nodes, by configuration section
 
 	peerUpdates    chan peerUpdate
 	reviewRequests chan struct{}              // a Sentinel failed to reply, or the addresses of a name changed
@@ -57,6 +58,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		resolver:       resolver,
 		names:          slices.Sorted(maps.Keys(masters)),
 		trackers:       make(map[string]*Tracker),
+		requesters:     make(map[string]*requester),
 		selectors:      make(map[string]*ReplicaSelector),
 		tlsKeys:        make(map[string]*config.Keys),
 		peerUpdates:    make(chan peerUpdate),
@@ -74,7 +76,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 	}
 	opts := options{
 		release: f.Release, fenceTimeout: time.Duration(f.FenceTimeout), requireQuorum: f.RequireQuorum, demoteOldMaster: f.DemoteOldMaster, lineage: f.Lineage,
-		pollInterval: time.Duration(s.PollInterval), timeout: time.Duration(s.Timeout),
+		requestFailover: f.OnCrash == config.OnCrashRequest, pollInterval: time.Duration(s.PollInterval), timeout: time.Duration(s.Timeout),
 	}
 	for name, login := range masters {
 		p := prober{nodes: g.nodes, login: login, timeout: opts.timeout}
@@ -96,6 +98,9 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		g.trackers[name].prober = p
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 		g.trackers[name].sentinelTLSError = g.sentinelTLSError
+		if opts.requestFailover {
+			g.requesters[name] = &requester{g: g, t: g.trackers[name]}
+		}
 	}
 	return g
 }
@@ -162,6 +167,9 @@ func (g *Group) Run(ctx context.Context) {
 	for _, t := range g.trackers {
 		running.Go(func() { t.run(ctx) })
 	}
+	for _, r := range g.requesters {
+		running.Go(func() { r.run(ctx) })
+	}
 	for _, selector := range g.selectors {
 		running.Go(func() { selector.run(ctx) })
 	}
@@ -200,6 +208,9 @@ func (g *Group) Stats() Stats {
 	for _, name := range g.names {
 		m := *g.trackers[name].snapshot.Load()
 		m.Unheard = g.trackers[name].catchUpTimeouts.Load()
+		if r := g.requesters[name]; r != nil {
+			r.fillStats(&m)
+		}
 		s.Masters = append(s.Masters, m)
 	}
 	for _, name := range slices.Sorted(maps.Keys(g.selectors)) {

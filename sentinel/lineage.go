@@ -84,6 +84,10 @@ type Lineage struct {
 	Broken   string     `json:"Broken"`   // why the master's data does not continue the earlier data; "" if it does
 	Refused  bool       `json:"Refused"`  // the master is not served because of Broken
 
+	// After a restart that lost data, with failover.on_crash: request.
+	Ahead []string `json:"Ahead,omitempty"` // replicas that still have the data; the master is not served while there are any
+	Loss  string   `json:"Loss,omitempty"`  // becomes Broken once there are none
+
 	Restarts  uint64 `json:"Restarts"`
 	Losses    uint64 `json:"Losses"` // restarts that lost data
 	Breaks    uint64 `json:"Breaks"` // new masters with unrelated data
@@ -138,9 +142,21 @@ func (g *Group) InheritLineages(all map[string]Lineage) {
 // refused master, and it stays accepted after a reload back to lineage: require.
 func (m *stateMachine) inheritLineage(l Lineage) {
 	if m.opts.lineage != config.LineageRequire {
-		l.Refused, l.Accepted = false, l.Last
+		l.Refused = false
 	}
 	m.lineage = l
+	if len(l.Ahead) > 0 && !m.opts.requestFailover {
+		m.checkReplicasAhead(probeResult{})
+	}
+	m.acceptLastSample()
+}
+
+// acceptLastSample makes the latest sample the one that the next master is compared with, unless
+// its master is not served.
+func (m *stateMachine) acceptLastSample() {
+	if l := &m.lineage; !l.Refused && len(l.Ahead) == 0 {
+		l.Accepted = l.Last
+	}
 }
 
 // announcedMaster returns the current master's address as the Sentinels announce it, or "" if none
@@ -178,11 +194,13 @@ func (m *stateMachine) checkLineage(p probeResult) {
 	case isRestartOf(last), last.Address != current.Address && isRestartOf(l.Accepted):
 		m.checkRestart(p)
 	case last.Address != current.Address:
+		l.Ahead = nil
 		m.checkNewMasterLineage(p)
+	case len(l.Ahead) > 0:
+		m.checkReplicasAhead(p)
 	}
-	if l.Last = current; !l.Refused {
-		l.Accepted = current
-	}
+	l.Last = current
+	m.acceptLastSample()
 }
 
 // setBroken records why the master's data does not continue the earlier data. An empty reason means
@@ -209,8 +227,11 @@ func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	}
 }
 
-// lineageRefusal returns why the master must not be served until an operator has checked it, or "".
+// lineageRefusal returns why the master must not be served because of its data, or "".
 func (m *stateMachine) lineageRefusal() string {
+	if reason := m.outdatedReason(); reason != "" {
+		return reason + "; it gets no commands while a replica has that data (failover.on_crash: request)"
+	}
 	if !m.lineage.Refused {
 		return ""
 	}

@@ -17,6 +17,7 @@ type options struct {
 	fenceTimeout    time.Duration
 	requireQuorum   bool
 	demoteOldMaster bool // see demotion
+	requestFailover bool // see requester
 	lineage         config.Lineage
 	pollInterval    time.Duration
 	timeout         time.Duration

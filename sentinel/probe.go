@@ -9,6 +9,7 @@ import (
 	"net"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"holdfast/config"
@@ -65,6 +66,7 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
 	case node.IsConnClosed(err):
 		result.status, result.reason = statusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
+		result.connRefused = errors.Is(err, syscall.ECONNREFUSED)
 	default:
 		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
 	}
@@ -103,6 +105,8 @@ func (p prober) queryRole(ctx context.Context, result *probeResult) error {
 func (p *probeResult) parseInfo(role string, info map[string]string) {
 	p.runID = info["run_id"]
 	p.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
+	p.replicaOffset, _ = strconv.ParseInt(info["slave_repl_offset"], 10, 64)
+	p.priority, _ = strconv.Atoi(info["slave_priority"])
 	p.history, p.replicas = parseReplHistory(info), parseConnectedReplicas(info)
 	p.data = parseDataset(info)
 	for _, r := range p.replicas {

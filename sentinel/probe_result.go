@@ -32,6 +32,7 @@ type probeResult struct {
 	finishedAt   time.Time
 	status       probeStatus
 	loginRefused bool   // statusAuthRequired because holdfast's login was refused
+	connRefused  bool   // statusConnFailed because nothing listens at the address
 	reason       string // describes the node's reply, or the error
 	masterAddr   string // for a replica, the host:port of its master
 	data         dataset
@@ -45,6 +46,9 @@ type probeResult struct {
 	keys        int64 // in all databases
 	attached    int   // replicas that are online and have acknowledged recently
 	responsive  int   // attached replicas that acknowledged within about the last second
+
+	replicaOffset int64 // slave_repl_offset, by which Sentinel ranks replicas
+	priority      int   // slave_priority
 
 	restart restartInfo // set if the master has restarted
 }

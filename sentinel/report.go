@@ -30,8 +30,10 @@ type report struct {
 	quorum        int
 	downAfter     time.Duration // down-after-milliseconds
 	pings         pingTimes
+	role          string    // that the master reported in its last INFO
 	roleSince     time.Time // see Report.RoleSince
 	replicas      []Replica
+	numReplicas   int      // including those that it does not list
 	peers         []member // the other Sentinels that it knows
 	noPeers       bool     // it knows no other Sentinel
 	downPeers     []string // ids of the peers that it cannot reach
@@ -56,6 +58,15 @@ func (r report) candidate() string {
 	return ""
 }
 
+// replica returns the Sentinel's record of the replica at addr.
+func (r report) replica(addr string) (Replica, bool) {
+	i := slices.IndexFunc(r.replicas, func(listed Replica) bool { return listed.Address == addr })
+	if i < 0 {
+		return Replica{}, false
+	}
+	return r.replicas[i], true
+}
+
 // resolveFunc returns the address to dial for an announced host and port, or "".
 type resolveFunc func(host, port string) string
 
@@ -63,12 +74,13 @@ type resolveFunc func(host, port string) string
 // states of a failover the leader reports the old address with the new epoch.
 func (r *report) parseMaster(fields map[string]string) {
 	r.epoch, _ = strconv.ParseUint(fields["config-epoch"], 10, 64)
+	r.numReplicas, _ = strconv.Atoi(fields["num-slaves"])
 	r.quorum, _ = strconv.Atoi(fields["quorum"])
 	if ms, err := strconv.ParseInt(fields["down-after-milliseconds"], 10, 64); err == nil {
 		r.downAfter = time.Duration(min(ms, int64(time.Hour/time.Millisecond))) * time.Millisecond
 	}
 	r.pings, r.roleSince = parsePingTimes(fields), parseRoleSince(fields)
-	r.flags, r.failoverState = fields["flags"], fields["failover-state"]
+	r.role, r.flags, r.failoverState = fields["role-reported"], fields["flags"], fields["failover-state"]
 	if r.failoverState == "none" {
 		r.failoverState = ""
 	}

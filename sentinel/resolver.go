@@ -1,6 +1,7 @@
 package sentinel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -300,6 +301,12 @@ func (r *addrResolver) resolveCached(host, port string) string {
 		return net.JoinHostPort(preferredAddr(n.addrs).String(), port)
 	}
 	return ""
+}
+
+// resolveCachedAddr is resolveCached for a host:port. It returns addr if that cannot be resolved.
+func (r *addrResolver) resolveCachedAddr(addr string) string {
+	host, port, _ := net.SplitHostPort(addr)
+	return cmp.Or(r.resolveCached(host, port), addr)
 }
 
 // applyAddressMap translates host and port through the address map and validates the result.

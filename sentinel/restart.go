@@ -19,12 +19,18 @@ import (
 type restartBaseline struct {
 	runID    string // "" if a different run id would not indicate a restart
 	replicas []Replica
+	outdated bool // the master is not served while a replica has more data
+}
+
+// needsReplicas reports whether the replicas must be queried after a probe of the master.
+func (b restartBaseline) needsReplicas(p probeResult) bool {
+	return b.runID != "" && p.runID != "" && (p.runID != b.runID || b.outdated)
 }
 
 // restartBaseline returns the baseline for a probe of addr.
 func (m *stateMachine) restartBaseline(addr string) restartBaseline {
 	if last := m.lineage.Last; addr == m.addr && last.isFromNode(addr, m.announcedMaster()) {
-		return restartBaseline{last.RunID, m.currentReplicas()}
+		return restartBaseline{last.RunID, m.currentReplicas(), m.outdatedReason() != ""}
 	}
 	return restartBaseline{}
 }
@@ -35,9 +41,10 @@ type restartInfo struct {
 	partialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
 }
 
-// replicaData is what a replica reports about its data. If it did not reply, only announced is
-// meaningful.
+// replicaData is what a replica reports about its data. If it did not reply, only addr and
+// announced are meaningful.
 type replicaData struct {
+	addr      string
 	announced string // host:port as it announces itself
 	history   replHistory
 	offset    int64
@@ -61,7 +68,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 		wg.Go(func() {
 			r, startedAt := &s.replicas[i], time.Now()
 			info := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			r.announced, r.history, r.keys = replicas[i].announced, parseReplHistory(info), -1
+			r.addr, r.announced, r.history, r.keys = replicas[i].Address, replicas[i].announced, parseReplHistory(info), -1
 			r.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
 			if info["loading"] == "0" {
 				r.keys = countKeys(info)
@@ -128,12 +135,14 @@ func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) b
 func (m *stateMachine) checkRestart(p probeResult) {
 	l := &m.lineage
 	l.Restarts++
+	wasOutdated := len(l.Ahead) > 0
+	l.Ahead = nil
 	old := p.restart.advanceSample(l.Accepted)
 	detail := fmt.Sprintf("it had run id %.8s and %s at offset %d, and now has run id %.8s and %s at offset %d",
 		old.RunID, describeKeys(old.Keys), old.Offset, p.runID, describeKeys(p.keys), p.offset)
 	lastCommon, related := p.history.commonOffset(old.history())
 	loaded := related && p.history.prevID != "" // it loaded a snapshot of the old data
-	discarded := !l.Refused && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
+	discarded := !l.Refused && !wasOutdated && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
 	complete := loaded && lastCommon >= old.Offset && !discarded
 	outcome := "with OLDER data"
 	switch {
@@ -156,10 +165,48 @@ func (m *stateMachine) checkRestart(p probeResult) {
 		}
 		return
 	}
-	l.Losses++
 	l.Accepted = old // keep it: the replicas will lose this offset, and the same snapshot may be loaded again
 	m.queueLog(levelWarn, "reboot", "the master %s restarted %s: %s", p.addr, outcome, detail)
-	m.setBroken(fmt.Sprintf("%s restarted with data that does not match what it had before: %s", p.addr, detail))
+	l.Loss = fmt.Sprintf("%s restarted with data that does not match what it had before: %s", p.addr, detail)
+	m.checkReplicasAhead(p)
+}
+
+// checkReplicasAhead decides whether a restart has lost data. With failover.on_crash: request, that
+// is open for as long as a replica has the data, because the replica can be promoted.
+func (m *stateMachine) checkReplicasAhead(p probeResult) {
+	l := &m.lineage
+	var ahead []string
+	for _, r := range p.restart.replicas {
+		// A replica that does not reply counts until the Sentinels consider it down.
+		listed, ok := m.replicaSource().replica(r.addr)
+		silent := r.history.id == "" && slices.Contains(l.Ahead, r.addr) && ok && !listed.isDown()
+		if m.opts.requestFailover && (silent || r.isAhead(l.Accepted, p.history)) {
+			ahead = append(ahead, r.addr)
+		}
+	}
+	l.Ahead = ahead
+	if len(ahead) == 0 {
+		l.Losses++
+		m.setBroken(l.Loss)
+	}
+}
+
+// isAhead reports whether the replica has data of the master's old process that the new one lacks.
+// The replica may have been promoted since.
+func (r replicaData) isAhead(old dataSample, restarted replHistory) bool {
+	offset := r.offset
+	switch {
+	case old.ID == "" || r.keys < 0 || r.history.id == restarted.id:
+		return false
+	case r.history.prevID == old.ID:
+		offset = r.history.prevOffset
+	case r.history.id != old.ID:
+		return false
+	}
+	if lastCommon, related := restarted.commonOffset(old.history()); related {
+		return offset > lastCommon
+	}
+	return r.keys > 0
 }
 
 // describeKeys formats a key count, which is negative if it is unknown.

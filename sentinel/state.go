@@ -44,6 +44,8 @@ func (m *stateMachine) updateState() {
 		m.becomeFenced(m.manualFenceReason())
 	case m.lineageRefusal() != "":
 		m.becomeDoubt(m.lineageRefusal())
+	case m.mayBeRequested():
+		m.becomeDoubt(m.reason)
 	case m.isStaleAfterStall(t):
 		m.becomeDoubt("holdfast was stalled or suspended; waiting for fresh reports from the Sentinels")
 

@@ -127,8 +127,10 @@ type MasterStats struct {
 	Reason  string // reason for the current state; View.Reason is the one the View began with
 	takenAt time.Time
 
-	foreign map[string]bool // addresses of Sentinels that belong to another group
-	lineage Lineage
+	foreign   map[string]bool // addresses of Sentinels that belong to another group
+	lineage   Lineage
+	sentinels sentinelTally
+	failure   failure
 
 	Refused      bool      // the master is not served because of failover.lineage: require
 	Unserved     time.Time // when the master stopped being served; zero while it is served
@@ -214,6 +216,8 @@ func (m *stateMachine) stats() *MasterStats {
 		View: m.view, Reason: m.reason, takenAt: m.now, Abandoned: m.abandoned,
 		foreign:        maps.Clone(m.foreign),
 		lineage:        m.lineage,
+		sentinels:      t,
+		failure:        m.failure(),
 		Refused:        m.lineage.Refused && m.addr != "",
 		LoginRefused:   m.probes[m.addr].loginRefused,
 		DownAfter:      m.downAfter(),

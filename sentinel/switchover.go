@@ -16,10 +16,11 @@ import (
 
 // Timeouts and limits of the steps.
 const (
-	drainTimeout       = 2 * time.Second // for the replies in flight
-	replicaSyncTimeout = 2 * time.Second // for the replicas to reach the master's offset
-	queryTimeout       = time.Second     // for one request to a node or a Sentinel
-	restoreTimeout     = 5 * time.Second // for restoring a setting on a node, or demoting the old master
+	watchTimeout       = 250 * time.Millisecond // for open WATCH transactions to reach their EXEC
+	drainTimeout       = 2 * time.Second        // for the replies in flight
+	replicaSyncTimeout = 2 * time.Second        // for the replicas to reach the master's offset
+	queryTimeout       = time.Second            // for one request to a node or a Sentinel
+	restoreTimeout     = 5 * time.Second        // for restoring a setting on a node, or demoting the old master
 	retryInterval      = 100 * time.Millisecond
 	maxSwitchoverLag   = 64 << 20 // bytes by which a replica may trail the master before the fence
 )
@@ -61,7 +62,8 @@ type switchover struct {
 	ackedOffset   int64              // offset that all candidates had reached before the failover
 	via           string             // address of the Sentinel that will start the failover
 	undo          []func()           // called in reverse order
-	demotionSaved bool               // holdfast demoted the old master, which rewrote its configuration file
+	demoted       bool               // holdfast demoted the old master
+	demotionSaved bool               // the old master then rewrote its configuration file
 	fencedAt      time.Time          // when the hold began
 }
 
@@ -134,14 +136,9 @@ func (s *switchover) run(ctx context.Context) error {
 		}
 	}
 	s.undo = append(s.undo, s.t.unfence)
-	duration := drainTimeout + replicaSyncTimeout + s.t.machine.opts.fenceTimeout
-	s.t.raiseAlert(ctx, s.oldView, duration)
-	v, err := s.t.fenceMaster(ctx, s.oldView, duration)
-	if err != nil {
+	if err := s.fence(ctx); err != nil {
 		return err
 	}
-	s.fencedAt = v.Since
-	s.progressf("fenced: holding commands for %s", s.oldView.Master)
 	if s.FenceWriters {
 		if err := s.fenceWriters(ctx); err != nil {
 			return err
@@ -153,11 +150,62 @@ func (s *switchover) run(ctx context.Context) error {
 	if err := s.awaitOffsets(ctx); err != nil {
 		return err
 	}
+	aborted := 0
+	if s.CountWatches != nil {
+		aborted = s.CountWatches(ctx)
+	}
+	failOver := s.failOverEarly
+	if s.LateDemotion {
+		failOver = s.failOverLate
+	}
+	if err := failOver(ctx); err != nil {
+		return err
+	}
+	s.restoreSettings()
+	s.reportCopies(ctx)
+	s.progressf("aborted transactions: %d", aborted)
+	return nil
+}
+
+// fence holds all commands. First it lets open WATCH transactions finish, because their EXEC would
+// return null on the new master, which some libraries do not retry.
+func (s *switchover) fence(ctx context.Context) error {
+	duration := watchTimeout + drainTimeout + replicaSyncTimeout + s.t.machine.opts.fenceTimeout
+	s.t.raiseAlert(ctx, s.oldView, duration)
+	if s.FinishWatches != nil {
+		watchCtx, cancel := context.WithTimeout(ctx, watchTimeout)
+		resume := s.FinishWatches(watchCtx)
+		cancel()
+		defer resume()
+	}
+	v, err := s.t.fenceMaster(ctx, s.oldView, duration)
+	if err != nil {
+		return err
+	}
+	s.fencedAt = v.Since
+	s.progressf("fenced: holding commands for %s", s.oldView.Master)
+	return nil
+}
+
+func (s *switchover) requestFailover(ctx context.Context) error {
 	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "FAILOVER", s.Master); err != nil {
 		return fmt.Errorf("send SENTINEL FAILOVER to %s: %w", s.via, err)
 	}
 	s.progressf("sent SENTINEL FAILOVER to %s", s.via)
-	if err := s.awaitNewMaster(ctx); err != nil {
+	return nil
+}
+
+// failOverLate runs the failover while the old master keeps its role.
+func (s *switchover) failOverLate(ctx context.Context) error {
+	if err := s.requestFailover(ctx); err != nil {
+		return err
+	}
+	return s.finishLate(ctx, time.Now().Add(s.t.machine.opts.fenceTimeout))
+}
+
+// finishLate waits for the new master, and then demotes the old one if its writers are fenced.
+func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
+	if err := s.awaitNewMaster(ctx, deadline); err != nil {
 		return err
 	}
 	if s.FenceWriters {
@@ -209,9 +257,9 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 	return nil
 }
 
-// awaitNewMaster waits until another master is served, for at most the fence timeout.
-func (s *switchover) awaitNewMaster(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, s.t.machine.opts.fenceTimeout)
+// awaitNewMaster waits until another master is served.
+func (s *switchover) awaitNewMaster(ctx context.Context, deadline time.Time) error {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for v := s.t.View(); ; v = s.t.View() {
 		if v.Serving() && v.Master != s.oldView.Master {

@@ -15,6 +15,9 @@ import (
 // replicationState is a node's role and replication offset.
 type replicationState struct {
 	addr, role, runID string
+	announced         string // host:port as the Sentinels announce it; set for candidates
+	streamID          string // master_replid
+	fullSyncs         int    // full copies that it has begun to send
 	offset            int64
 	linkUp            bool
 	version           node.Version
@@ -24,7 +27,7 @@ type replicationState struct {
 func (p prober) queryReplication(ctx context.Context, addr string) (replicationState, error) {
 	info := make(map[string]string)
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		replies, err := c.Pipeline([]string{"INFO", "server"}, []string{"INFO", "replication"})
+		replies, err := c.Pipeline([]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "stats"})
 		for i := 0; i < len(replies) && err == nil; i++ {
 			err = replies[i].Info(info)
 		}
@@ -34,6 +37,8 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up", version: node.ParseVersion(info)}
+	state.streamID = info["master_replid"]
+	state.fullSyncs, _ = strconv.Atoi(info["sync_full"])
 	offset := info["master_repl_offset"]
 	if state.role != "master" {
 		offset = info["slave_repl_offset"]
@@ -121,6 +126,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	if s.master.role != "master" {
 		return fmt.Errorf("%s reports role:%s", s.oldView.Master, s.master.role)
 	}
+	s.awaitReplicasConnected(ctx)
 	for _, r := range s.oldView.Replicas() {
 		if r.Refused != "" {
 			s.progressf("skipping replica %s, which Sentinel would not promote: it %s", r.Address, r.Refused)
@@ -137,6 +143,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		case s.master.offset-candidate.offset > maxSwitchoverLag:
 			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.offset-candidate.offset, maxSwitchoverLag)
 		}
+		candidate.announced = r.announced
 		s.candidates = append(s.candidates, candidate)
 		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.offset-candidate.offset, 0), "byte"))
 	}
@@ -150,10 +157,28 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	if err := s.awaitRolesRefreshed(ctx); err != nil {
 		return err
 	}
+	s.chooseDemotion(ctx)
 	if !s.FenceWriters {
 		s.progressf("only writes through this holdfast will be stopped; use --fence-writers to also stop those through other instances or directly to the master")
 	}
 	return nil
+}
+
+// reconnectTimeout is how long Sentinel may take to reconnect to a replica. It tries every second.
+const reconnectTimeout = 2 * time.Second
+
+// awaitReplicasConnected waits for Sentinel to reconnect to the replicas, as it must after a
+// failover. A replica that is skipped as disconnected could otherwise be promoted unchecked.
+func (s *switchover) awaitReplicasConnected(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
+	defer cancel()
+	isReconnecting := func(r Replica) bool { return hasFlag(r.Flags, "disconnected") && !r.isDown() }
+	for slices.ContainsFunc(s.oldView.Replicas(), isReconnecting) {
+		s.g.pollNow()
+		if !sleep(ctx, retryInterval, nil) {
+			return
+		}
+	}
 }
 
 // sentinelRefreshTimeout is how long to wait for a Sentinel to refresh its information about a

@@ -174,19 +174,13 @@ func (s *switchover) demote(ctx context.Context) {
 	for {
 		announced := s.agreedMaster()
 		if announced != "" {
-			result := s.p.demote(ctx, demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.oldView.RunID, ackedOffset: s.ackedOffset})
+			result := s.p.demote(ctx, s.oldMasterDemotion(announced))
 			if result.skipReason != "" {
 				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, result.skipReason)
 				return
 			}
-			if s.demotionSaved = result.demoted && result.saveErr == nil; result.err == nil {
-				s.progressf("%s is now a replica of %s", s.oldView.Master, announced)
-				if result.killErr != nil {
-					s.progressf("the clients of %s are still connected (CLIENT KILL failed): their writes get READONLY (%v)", s.oldView.Master, result.killErr)
-				}
-				if result.saveErr != nil {
-					s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.saveErr)
-				}
+			if result.err == nil {
+				s.reportDemotion(result)
 				return
 			}
 		}
@@ -194,6 +188,18 @@ func (s *switchover) demote(ctx context.Context) {
 			s.progressf("leaving the demotion of %s to Sentinel, which takes about 10 s; anything written to it until then will be lost", s.oldView.Master)
 			return
 		}
+	}
+}
+
+// reportDemotion records and reports that the old master is a replica of the new one.
+func (s *switchover) reportDemotion(result demotionResult) {
+	s.demoted, s.demotionSaved = true, result.demoted && result.saveErr == nil
+	s.progressf("%s is now a replica of %s", s.oldView.Master, result.announcedMaster)
+	if result.killErr != nil {
+		s.progressf("the clients of %s are still connected (CLIENT KILL failed): their writes get READONLY (%v)", s.oldView.Master, result.killErr)
+	}
+	if result.saveErr != nil {
+		s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.saveErr)
 	}
 }
 

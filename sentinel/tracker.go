@@ -281,7 +281,7 @@ func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResul
 // ctx is done.
 func (t *Tracker) runProbe(ctx context.Context, addr string, baseline restartBaseline) {
 	p := t.probe(ctx, addr)
-	if p.status == statusMaster && p.runID != baseline.runID && p.runID != "" && baseline.runID != "" {
+	if p.status == statusMaster && baseline.needsReplicas(p) {
 		p.restart = t.prober.queryAfterRestart(ctx, addr, baseline.replicas)
 	}
 	if ctx.Err() != nil {
@@ -318,7 +318,7 @@ func (t *Tracker) publish() {
 	}
 	v := t.machine.view
 	v.superseded = make(chan struct{})
-	if t.machine.opts.lineage == config.LineageRequire {
+	if t.machine.opts.lineage == config.LineageRequire || t.machine.opts.requestFailover {
 		v.verifier = t
 	}
 	// Use the time of publication, not of the decision. On a busy host they can be milliseconds

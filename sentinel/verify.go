@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"holdfast/config"
 )
 
 // probeReply identifies the latest probe that the master replied to. It is immutable.
@@ -22,9 +24,10 @@ func (t *Tracker) publishReply() {
 }
 
 // Verify checks that a new connection to Master has reached the process that the View describes,
-// since a master can restart between two probes. With failover.lineage: require, it waits up to
-// limit for a new probe that leaves the View unchanged. Otherwise it returns immediately.
-// Concurrent calls share a probe. ctx should be cancelled when the View is superseded.
+// since a master can restart between two probes. With failover.lineage: require or
+// failover.on_crash: request, it waits up to limit for a new probe that leaves the View unchanged.
+// Otherwise it returns immediately. Concurrent calls share a probe. ctx should be cancelled when the
+// View is superseded.
 //
 // The new connection cannot be used for the check: its user may not be allowed to run INFO, or it
 // may be a tunnel.
@@ -48,7 +51,11 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 		select {
 		case <-reply.superseded:
 		case <-ctx.Done():
-			return fmt.Errorf("verify that the master has not restarted (failover.lineage: require): %w", ctx.Err())
+			setting := "failover.on_crash: request"
+			if t.machine.opts.lineage == config.LineageRequire {
+				setting = "failover.lineage: require"
+			}
+			return fmt.Errorf("verify that the master has not restarted (%s): %w", setting, ctx.Err())
 		}
 	}
 }

@@ -59,7 +59,7 @@ type View struct {
 	Overtaken time.Time
 
 	replicaOf  string   // in a View of a ReplicaSelector, the replica's master
-	verifier   *Tracker // set with failover.lineage: require; see Verify
+	verifier   *Tracker // set with failover.lineage: require or on_crash: request; see Verify
 	superseded chan struct{}
 	stats      *atomic.Pointer[MasterStats]
 }

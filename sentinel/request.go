@@ -1,0 +1,222 @@
+package sentinel
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast/loglimit"
+	"holdfast/node"
+)
+
+// With failover.on_crash: request, holdfast asks a Sentinel for a failover before
+// down-after-milliseconds has passed. SENTINEL FAILOVER needs no election, so two requests could
+// promote two replicas. The holdfasts therefore take a lease: a subscription on one replica, which
+// ends with its connection. Nothing is stored, so a holdfast may die at any step.
+
+const (
+	leaseChannel = "holdfast:failover"
+	// maxLeaseTime is how long the lease is kept after a request. By then, other holdfasts can see
+	// the failover.
+	maxLeaseTime = 5 * time.Second
+	// maxCheckAge is how old the checks may be when the request is sent. A process that stalled for
+	// longer may have lost its lease.
+	maxCheckAge = time.Second
+	// checkTimeout limits a query of a node, so that a silent one does not outdate the checks.
+	checkTimeout = maxCheckAge / 2
+
+	requestRetryInterval = 50 * time.Millisecond // plus as much again at random, because holdfasts compete for the lease
+	refusalRetryInterval = time.Second           // after a server has refused a command
+	failurePollInterval  = 10 * time.Millisecond // while no master is served, and there is nothing to request
+)
+
+// requester requests the failovers of one master.
+type requester struct {
+	g        *Group
+	t        *Tracker
+	logLimit loglimit.Limit
+
+	waiting  atomic.Pointer[FailoverRequest] // nil unless a request is pending
+	lastSent atomic.Pointer[FailoverRequest]
+	sent     atomic.Uint64
+}
+
+// fillStats sets the fields of s that describe requests.
+func (r *requester) fillStats(s *MasterStats) {
+	if waiting := r.waiting.Load(); waiting != nil && !s.View.Serving() {
+		s.Request = *waiting
+	} else if last := r.lastSent.Load(); last != nil {
+		s.Request = *last
+	}
+	s.Requests = r.sent.Load()
+}
+
+// run requests failovers until ctx is done. It sends one request for each failure: a Sentinel whose
+// failover is aborted starts none of its own for twice failover-timeout.
+func (r *requester) run(ctx context.Context) {
+	var requested failureID
+	for ctx.Err() == nil {
+		v, f := r.t.View(), r.t.snapshot.Load().failure
+		if f.kind == noFailure || f.failureID == requested {
+			r.waiting.Store(nil)
+			awaitChange(ctx, v)
+			continue
+		}
+		err := r.request(ctx, f)
+		if err == nil {
+			requested = f.failureID
+			continue
+		}
+		if ctx.Err() == nil && r.t.snapshot.Load().failure.failureID == f.failureID {
+			r.waiting.Store(&FailoverRequest{Cause: f.cause, Waiting: err.Error()})
+			r.logLimit.Event(time.Now(), "waiting", err.Error(), r.t.log.Warn()).Str("cause", f.cause).Str("reason", err.Error()).Msg("not requesting a failover yet")
+		}
+		delay := requestRetryInterval + rand.N(requestRetryInterval)
+		if node.Refused(err) {
+			delay = refusalRetryInterval
+		}
+		sleep(ctx, delay, nil)
+	}
+}
+
+// awaitChange waits until the failure may have changed. That needs a new View only while v is
+// serving.
+func awaitChange(ctx context.Context, v *View) {
+	if !v.Serving() {
+		sleep(ctx, failurePollInterval, v.Superseded())
+		return
+	}
+	select {
+	case <-ctx.Done():
+	case <-v.Superseded():
+	}
+}
+
+// request asks a Sentinel for a failover if the checks pass. It returns nil if the request may have
+// been sent, and otherwise what holdfast is waiting for.
+func (r *requester) request(ctx context.Context, f failure) error {
+	first, err := r.check(ctx, f) // without the lease, so that every holdfast can report what is missing
+	if err != nil {
+		return err
+	}
+	lease, err := r.takeLease(ctx, first.leaseReplica)
+	if err != nil {
+		return err
+	}
+	defer lease.Close()
+	checkedAt := time.Now()
+	plan, err := r.check(ctx, f)
+	if err != nil {
+		return err
+	}
+	if plan.leaseReplica != first.leaseReplica {
+		return errors.New("the Sentinels' list of replicas has just changed")
+	}
+	if err := r.send(ctx, f, plan.sentinel, checkedAt); err != nil {
+		return err
+	}
+	_, _ = lease.Await(maxLeaseTime) // Sentinel closes the connection when it reconfigures the replica
+	return nil
+}
+
+// check queries the nodes and the Sentinels, and decides whether a failover is safe now.
+func (r *requester) check(ctx context.Context, f failure) (requestPlan, error) {
+	state := clusterState{nodes: r.probeNodes(ctx, f)}
+	state.sentinels = r.pollSentinels(ctx) // last, to see a failover that has just begun
+	state.now = time.Now()
+	return f.plan(state)
+}
+
+// probeNodes probes the master and the replicas that are not known to be down.
+func (r *requester) probeNodes(ctx context.Context, f failure) map[string]probeResult {
+	addrs := []string{f.master.addr}
+	for _, replica := range f.liveReplicas(r.t.snapshot.Load().sentinels) {
+		addrs = append(addrs, replica.Address)
+	}
+	p := r.t.prober
+	p.timeout = min(p.timeout, checkTimeout)
+	results := make([]probeResult, min(len(addrs), 1+maxQueriedReplicas))
+	var wg sync.WaitGroup
+	for i := range results {
+		wg.Go(func() { results[i] = p.probe(ctx, addrs[i]) })
+	}
+	wg.Wait()
+	nodes := make(map[string]probeResult)
+	for _, result := range results {
+		result.masterAddr = r.g.resolver.resolveCachedAddr(result.masterAddr)
+		nodes[result.addr] = result
+	}
+	return nodes
+}
+
+// pollSentinels polls all Sentinels, and returns a tally in which only those that replied are
+// reachable.
+func (r *requester) pollSentinels(ctx context.Context) sentinelTally {
+	startedAt := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	r.g.pollNow()
+	for {
+		all := r.t.snapshot.Load().sentinels
+		fresh := all
+		fresh.reachable = nil
+		for _, report := range all.reachable {
+			if report.startedAt.After(startedAt) {
+				fresh.reachable = append(fresh.reachable, report)
+			}
+		}
+		if len(fresh.reachable) >= all.responsive || !sleep(ctx, time.Millisecond, nil) {
+			return fresh
+		}
+	}
+}
+
+// takeLease takes the lease on a replica. Closing the connection releases it.
+func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, error) {
+	c, err := r.t.prober.nodes.Connect(ctx, addr, r.t.prober.login, checkTimeout)
+	if err != nil {
+		return nil, fmt.Errorf("cannot take the lease on %s: %w", addr, err)
+	}
+	replies, err := c.Transact([]string{"PUBSUB", "NUMSUB", leaseChannel}, []string{"SUBSCRIBE", leaseChannel})
+	var count []node.Reply // the channel and its number of subscribers
+	if err == nil {
+		count, err = replies[0].List()
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("cannot take the lease on %s: %w", addr, err)
+	case len(count) != 2 || string(count[1]) != ":0\r\n":
+		err = fmt.Errorf("another holdfast is about to request one: it is subscribed to %s on %s", leaseChannel, addr)
+	default:
+		return c, nil
+	}
+	c.Close()
+	return nil, err
+}
+
+// send sends the request, unless the checks are too old by the time the Sentinel is connected.
+func (r *requester) send(ctx context.Context, f failure, sentinel string, checkedAt time.Time) error {
+	c, err := r.g.sentinels.Connect(ctx, sentinel, r.g.conf.Login, queryTimeout)
+	if err != nil {
+		return fmt.Errorf("cannot connect to Sentinel %s: %w", sentinel, err)
+	}
+	defer c.Close()
+	if time.Since(checkedAt) > maxCheckAge || r.t.snapshot.Load().failure.failureID != f.failureID {
+		return errors.New("the checks were out of date before the request could be sent")
+	}
+	at := time.Now()
+	_, err = c.Do("SENTINEL", "FAILOVER", r.t.name)
+	if node.Refused(err) {
+		return fmt.Errorf("SENTINEL FAILOVER is refused by %s: %w", sentinel, err)
+	}
+	r.lastSent.Store(&FailoverRequest{Cause: f.cause, Sentinel: sentinel, At: at})
+	r.waiting.Store(nil)
+	r.sent.Add(1)
+	r.logLimit.Reset("waiting")
+	r.t.log.Warn().Str("sentinel", sentinel).Str("cause", f.cause).Err(err).Msg("requested a failover") // after an error, it may still have arrived
+	return nil
+}

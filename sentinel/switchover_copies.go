@@ -1,0 +1,58 @@
+package sentinel
+
+import (
+	"context"
+	"slices"
+	"time"
+)
+
+// followTimeout is how long a switchover waits for the other nodes to follow the new master.
+const followTimeout = 5 * time.Second
+
+// reportCopies waits until each other node follows the new master or has begun a full copy, and
+// reports the numbers. It leaves out an old master that waits for Sentinel to demote it.
+func (s *switchover) reportCopies(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, followTimeout)
+	defer cancel()
+	master := s.t.View().Master
+	nodes := slices.Concat([]replicationState{s.master}, s.candidates)
+	expected := len(nodes) - 1
+	if !s.demoted {
+		expected--
+	}
+	var following, copies int
+	for {
+		f, c := s.countFollowers(ctx, master, nodes)
+		if ctx.Err() != nil {
+			break // the queries were interrupted
+		}
+		following, copies = f, c
+		if following == expected || following+copies >= expected && copies > 0 || !sleep(ctx, 20*time.Millisecond, nil) {
+			break
+		}
+	}
+	if s.demoted && following == expected {
+		s.progressf("%d of %s following %s; full copies: %d", following, plural(expected, "replica"), master, copies)
+		return
+	}
+	s.progressf("%d of %s following %s; full copies so far: %d", following, plural(len(nodes)-1, "replica"), master, copies)
+}
+
+// countFollowers returns how many nodes have loaded the data of master and receive its stream, and
+// how many full copies the nodes have begun to send since the checks.
+func (s *switchover) countFollowers(ctx context.Context, master string, nodes []replicationState) (following, copies int) {
+	current, _ := s.p.queryReplication(ctx, master)
+	for _, before := range nodes {
+		now, err := s.p.queryReplication(ctx, before.addr)
+		if err != nil {
+			continue
+		}
+		if now.runID == before.runID {
+			copies += now.fullSyncs - before.fullSyncs
+		}
+		if now.linkUp && now.streamID == current.streamID {
+			following++
+		}
+	}
+	return following, copies
+}

@@ -1,0 +1,206 @@
+package sentinel
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast/node"
+)
+
+// After a promotion, the old master still adds Sentinel's messages, expirations and pings to its
+// replication stream. It and its replicas then differ from the new master, and need a full copy.
+// A switchover therefore makes the old master a replica of its successor just before the promotion.
+// From then on it only passes on the successor's stream.
+
+// minAnnouncementTimeout is the least time that a failover gets before the demotion is undone. With
+// a shorter failover.fence_timeout, no failover would be announced in time.
+const minAnnouncementTimeout = 2 * time.Second
+
+// chooseDemotion decides whether the old master is demoted before the promotion.
+func (s *switchover) chooseDemotion(ctx context.Context) {
+	const consequence = "the old master will be demoted after the promotion, so the other nodes will probably need a full copy"
+	if s.LateDemotion {
+		s.progressf("%s (--late-demotion)", consequence)
+	} else if err := s.checkDemotionRights(ctx); err != nil {
+		s.LateDemotion = true
+		s.progressf("%s: holdfast's login may not run MULTI, REPLICAOF, CONFIG REWRITE or CLIENT KILL on %v", consequence, err)
+	} else {
+		s.progressf("the old master will be demoted before the promotion, to avoid full copies")
+	}
+}
+
+// checkDemotionRights queues the commands of a demotion in a transaction that it never executes.
+// Redis checks names and ACLs when it queues a command.
+func (s *switchover) checkDemotionRights(ctx context.Context) error {
+	return s.withConn(ctx, s.oldView.Master, func(c *node.Conn) error {
+		if _, err := c.Do("MULTI"); err != nil {
+			return err
+		}
+		for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
+			// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
+			if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// oldMasterDemotion returns the demotion of the old master to a replica of an announced address.
+func (s *switchover) oldMasterDemotion(announced string) demotion {
+	return demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.master.runID, ackedOffset: s.ackedOffset}
+}
+
+// failOverEarly runs the failover, and demotes the old master as soon as Sentinel has selected a
+// replica. It completes or undoes the demotion even if ctx is done.
+func (s *switchover) failOverEarly(ctx context.Context) error {
+	// The promotion comes about 50 ms after the selection, so the connection must be ready.
+	c, err := s.p.nodes.Connect(ctx, s.oldView.Master, s.p.login, s.p.timeout)
+	if err == nil {
+		defer c.Close()
+		err = checkRunID(c, s.master.runID)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.oldView.Master, err)
+	}
+	if err := s.requestFailover(ctx); err != nil {
+		return err
+	}
+	deadline := time.Now().Add(max(s.t.machine.opts.fenceTimeout, minAnnouncementTimeout))
+	if err := s.demoteOnSelection(ctx, c, deadline); err != nil {
+		s.LateDemotion = true
+		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)
+		return s.finishLate(ctx, deadline)
+	}
+	err = s.awaitNewMaster(ctx, deadline)
+	if err == nil {
+		s.t.unfence() // a fence would apply again if the old master returned
+	}
+	announced := s.awaitAnnouncement(ctx, deadline)
+	if announced == "" {
+		return s.undoDemotion()
+	}
+	s.completeDemotion(announced)
+	return err
+}
+
+// demoteOnSelection sends REPLICAOF on c once Sentinel has selected a replica that has all writes.
+// It returns nil if the old master may have executed the command.
+func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadline time.Time) error {
+	selected, err := s.awaitSelection(ctx, deadline)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(s.candidates, func(r replicationState) bool { return r.addr == selected })
+	if i < 0 {
+		return fmt.Errorf("the Sentinel selected %s, which holdfast has not checked", selected)
+	}
+	host, port, err := net.SplitHostPort(s.candidates[i].announced)
+	if err != nil {
+		return err
+	}
+	_, err = c.Do("REPLICAOF", host, port)
+	switch {
+	case node.Refused(err):
+		return err
+	case err != nil:
+		s.progressf("%s may have been demoted: no reply to REPLICAOF (%v)", s.oldView.Master, err)
+	default:
+		s.progressf("demoted: %s is a replica of %s, which Sentinel has selected", s.oldView.Master, selected)
+	}
+	return nil
+}
+
+// awaitSelection returns the replica that the failover has selected. The selection changes the
+// View, because it sets Overtaken.
+func (s *switchover) awaitSelection(ctx context.Context, deadline time.Time) (addr string, err error) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	for {
+		v, selected := s.t.View(), s.t.snapshot.Load().Candidate
+		switch {
+		case selected != "":
+			return selected, nil
+		case v.Serving() || v.Master != s.oldView.Master:
+			return "", errors.New("the failover ended before holdfast saw a replica selected")
+		}
+		select {
+		case <-v.Superseded():
+		case <-ctx.Done():
+			return "", errors.New("no replica was selected in time")
+		}
+	}
+}
+
+// awaitAnnouncement waits until the failover has ended on all Sentinels, or until the deadline. It
+// returns the new master as they announce it, or "" if none does.
+func (s *switchover) awaitAnnouncement(ctx context.Context, deadline time.Time) (announced string) {
+	for time.Now().Before(deadline) {
+		if announced := s.agreedMaster(); announced != "" && s.t.View().Master != s.oldView.Master {
+			return announced
+		}
+		if limit := time.Now().Add(restoreTimeout); ctx.Err() != nil && limit.Before(deadline) {
+			deadline = limit
+		}
+		s.g.pollNow()
+		time.Sleep(20 * time.Millisecond)
+	}
+	// Ask directly, because the polls end when holdfast stops.
+	for _, stats := range s.sentinels() {
+		_ = s.g.sentinels.WithConn(context.Background(), stats.Address, s.g.conf.Login, queryTimeout, func(c *node.Conn) error {
+			reply, err := c.Do("SENTINEL", "GET-MASTER-ADDR-BY-NAME", s.Master)
+			if err != nil {
+				return err
+			}
+			addr, err := reply.Strings()
+			if err == nil && len(addr) == 2 && s.isListedReplica(s.g.resolver.resolveCached(addr[0], addr[1])) {
+				announced = net.JoinHostPort(addr[0], addr[1])
+			}
+			return err
+		})
+	}
+	return announced
+}
+
+// isListedReplica reports whether addr was a replica of the old master.
+func (s *switchover) isListedReplica(addr string) bool {
+	return slices.ContainsFunc(s.oldView.Replicas(), func(r Replica) bool { return r.Address == addr })
+}
+
+// completeDemotion saves the old master's role and disconnects its clients. Sentinel does that only
+// for a node that it demotes itself.
+func (s *switchover) completeDemotion(announced string) {
+	result := demotionResult{demotion: s.oldMasterDemotion(announced)}
+	s.p.makeReplica(context.Background(), &result)
+	if result.err != nil {
+		s.progressf("the demotion of %s is not complete: it may restart as a master, and its clients are still connected (%v)", s.oldView.Master, result.err)
+		return
+	}
+	s.reportDemotion(result)
+}
+
+// undoDemotion makes the old master a master again, and returns the error of the switchover.
+func (s *switchover) undoDemotion() error {
+	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
+	defer cancel()
+	for {
+		err := s.p.withOldMaster(ctx, s.oldMasterDemotion(""), func(c *node.Conn) error {
+			_, err := c.Do("REPLICAOF", "NO", "ONE")
+			return err
+		})
+		switch {
+		case err == nil:
+			return fmt.Errorf("no Sentinel announced a new master in time; %s is the master again", s.oldView.Master)
+		case errors.Is(err, errRestarted):
+			return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
+		case !sleep(ctx, retryInterval, nil):
+			return fmt.Errorf("no Sentinel announced a new master in time, and %s may still be a replica (%w); "+
+				"wait for the Sentinels to fail over or, if they still name it as master, run REPLICAOF NO ONE on it", s.oldView.Master, err)
+		}
+	}
+}
