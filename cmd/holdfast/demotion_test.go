@@ -17,7 +17,7 @@ func TestDemotedMasterRestartsAsReplica(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	for _, by := range []string{"demote_old_master", "fence-writers"} {
+	for _, by := range []string{"demote_old_master", "switchover", "switchover --fence-writers", "switchover --fence-writers --late-demotion"} {
 		t.Run(by, func(t *testing.T) {
 			c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, DownAfter: time.Minute})
 			old := c.Nodes[0]
@@ -26,8 +26,8 @@ func TestDemotedMasterRestartsAsReplica(t *testing.T) {
 			if err := h.AwaitReady(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			if by == "fence-writers" {
-				if out, err := h.RunCommand(t.Context(), "switchover", c.MasterName(), "--fence-writers"); err != nil {
+			if by != "demote_old_master" {
+				if out, err := h.RunCommand(t.Context(), strings.Fields(by)...); err != nil {
 					t.Fatalf("%v:\n%s", err, out)
 				}
 			} else if err := c.Failover(t.Context()); err != nil {

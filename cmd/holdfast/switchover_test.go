@@ -27,11 +27,18 @@ type switchoverEnv struct {
 // down-after time is longer than the test.
 func startSwitchoverEnv(t *testing.T, extraConfig string) *switchoverEnv {
 	t.Helper()
+	return startEnvWithNodeArgs(t, "failover: {release: promoted}\n"+extraConfig)
+}
+
+// startEnvWithNodeArgs is startSwitchoverEnv with holdfast's default settings, and arguments for
+// the nodes.
+func startEnvWithNodeArgs(t *testing.T, extraConfig string, nodeArgs ...string) *switchoverEnv {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
-	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute})
-	p := startProcess(t, c, "failover: {release: promoted}\n"+extraConfig)
+	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute, Args: nodeArgs})
+	p := startProcess(t, c, extraConfig)
 	p.awaitReadyz(t, 200, "ready")
 	for range 3 {
 		p.log.await(t, "Sentinel connected")
@@ -76,9 +83,9 @@ type listWriter struct {
 	err   error // the first unexpected error
 }
 
-// write writes to addr until stop is closed. If allowedError is set, replies with that prefix and a
-// closed connection are not errors.
-func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError string) {
+// write writes to addr until stop is closed. If allowedErrors are given, replies with these
+// prefixes and a closed connection are not errors.
+func (w *listWriter) write(addr string, stop <-chan struct{}, allowedErrors ...string) {
 	c, err := respclient.Dial(addr, 0)
 	if err != nil {
 		w.err = err
@@ -95,7 +102,7 @@ func (w *listWriter) write(addr string, stop <-chan struct{}, allowedError strin
 		switch line, err := c.Frame(); {
 		case err == nil && line[0] == ':':
 			w.acked = append(w.acked, fmt.Sprint(n))
-		case allowedError != "" && (err != nil || strings.HasPrefix(line, allowedError)):
+		case len(allowedErrors) > 0 && (err != nil || slices.ContainsFunc(allowedErrors, func(prefix string) bool { return strings.HasPrefix(line, prefix) })):
 			if err != nil {
 				return // the old master closes its clients when it is demoted
 			}
@@ -131,8 +138,12 @@ func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly b
 // No acknowledged write is lost, whether it went through holdfast or, with --fence-writers,
 // directly to the master. Clients of holdfast see no errors.
 func TestSwitchoverLosesNoAcknowledgedWrite(t *testing.T) {
-	for _, fence := range []bool{false, true} {
-		t.Run(fmt.Sprintf("fence-writers=%v", fence), func(t *testing.T) {
+	for _, flags := range []string{"", "--fence-writers", "--late-demotion", "--late-demotion --fence-writers"} {
+		t.Run("flags="+flags, func(t *testing.T) {
+			fence, refusals := strings.Contains(flags, "fence"), []string{"-NOREPLICAS"}
+			if !strings.Contains(flags, "late") {
+				refusals = append(refusals, "-READONLY")
+			}
 			env := startSwitchoverEnv(t, "")
 			var wg sync.WaitGroup
 			stop := make(chan struct{})
@@ -140,15 +151,13 @@ func TestSwitchoverLosesNoAcknowledgedWrite(t *testing.T) {
 			for i := range 4 {
 				writer := &listWriter{key: fmt.Sprintf("through:%d", i)}
 				proxied = append(proxied, writer)
-				wg.Go(func() { writer.write(env.address, stop, "") })
+				wg.Go(func() { writer.write(env.address, stop) })
 			}
 			direct := &listWriter{key: "past"}
-			var args []string
 			if fence {
-				args = append(args, "--fence-writers")
-				wg.Go(func() { direct.write(env.oldMaster.Addr, stop, "-NOREPLICAS") })
+				wg.Go(func() { direct.write(env.oldMaster.Addr, stop, refusals...) })
 			}
-			code, output := env.switchover(args...)
+			code, output := env.switchover(strings.Fields(flags)...)
 			close(stop)
 			wg.Wait()
 			if code != exitOK || !strings.Contains(output, "commands were held for") || !strings.Contains(output, "0 uncertain") {
