@@ -35,6 +35,9 @@ type ReplicaSelector struct {
 	probedAt    time.Time            // when the last probe of the current replica finished
 	linkDown    bool                 // that probe found the link down
 	inherited   string               // the predecessor's replica; "" once this process serves one
+
+	master, oldMaster string // the current master and the one before it
+	masterChangedAt   time.Time
 }
 
 // Choice is the selected replica and the preferences that were used to select it.
@@ -164,6 +167,7 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 	if master.State == Verifying && stats.LastProbe == "" && !s.View().Serving() {
 		return // wait until the first probe of the master provides its replication id
 	}
+	s.avoidOldMaster(master, stats)
 	candidate := stats.Candidate // about to be promoted
 	all := slices.DeleteFunc(slices.Clone(master.Replicas()), func(r Replica) bool { return r.Address == master.Master || r.Address == candidate })
 	v := s.View()
@@ -199,6 +203,21 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 // avoid excludes a replica from selection for avoidDuration.
 func (s *ReplicaSelector) avoid(addr, reason string) {
 	s.avoidUntil[addr], s.probeErrors[addr] = time.Now().Add(avoidDuration), reason
+}
+
+// avoidOldMaster excludes the old master until the failover has ended on all Sentinels. A switchover
+// makes it a replica early, but disconnects its clients only then.
+func (s *ReplicaSelector) avoidOldMaster(master *View, stats *MasterStats) {
+	changed := master.Master != s.master
+	if changed {
+		s.master, s.oldMaster, s.masterChangedAt = master.Master, s.master, time.Now()
+	}
+	unfinished := time.Since(s.masterChangedAt) < s.tracker.machine.opts.fenceTimeout && slices.ContainsFunc(stats.sentinels.reachable, func(r report) bool {
+		return r.failoverState != "" || r.addr != master.Master
+	})
+	if s.oldMaster != "" && (changed || unfinished) {
+		s.avoid(s.oldMaster, s.oldMaster+" was the master until a moment ago")
+	}
 }
 
 // noReplicaReason explains why no replica is selected. It uses the error of the first eligible

@@ -33,7 +33,8 @@ type Replica struct {
 	LinkUnknown bool      `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
 	RoleSince   time.Time `json:"-"`            // when the Sentinel first saw it in Role; zero if unknown
 
-	announced string // host:port as it announces itself
+	announced string        // host:port as it announces itself
+	infoAge   time.Duration // age of the Sentinel's last INFO from it
 }
 
 // defaultPriority is Redis' default replica-priority.
@@ -61,6 +62,7 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 			replica.Priority = n
 		}
 		replica.RoleSince = parseRoleSince(fields)
+		replica.infoAge = parseMillis(fields["info-refresh"])
 		replica.Refused = r.ineligibleReason(fields, replica.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"
 		// and master-host as "?", so only master-host is reliable.

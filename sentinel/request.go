@@ -165,7 +165,7 @@ func (r *requester) pollSentinels(ctx context.Context) sentinelTally {
 		fresh := all
 		fresh.reachable = nil
 		for _, report := range all.reachable {
-			if report.startedAt.After(startedAt) {
+			if !report.startedAt.Before(startedAt) {
 				fresh.reachable = append(fresh.reachable, report)
 			}
 		}

@@ -34,19 +34,19 @@ func (f failure) plan(c clusterState) (requestPlan, error) {
 	if len(replicas) == 0 {
 		return requestPlan{}, errors.New("the Sentinels know no replica that is up")
 	}
+	asked := slices.MinFunc(c.sentinels.reachable, func(a, b report) int { return cmp.Compare(a.id, b.id) })
 	var err error
 	switch f.kind {
 	case masterCrashed:
 		err = f.checkCrashed(c, replicas)
 	case masterOutdated:
-		err = f.checkOutdated(c, replicas)
+		err = f.checkOutdated(c, replicas, asked)
 	case masterDemoted:
 		err = f.checkDemoted(c, replicas)
 	}
 	if err == nil {
 		err = checkHiddenFailover(c, replicas)
 	}
-	asked := slices.MinFunc(c.sentinels.reachable, func(a, b report) int { return cmp.Compare(a.id, b.id) })
 	return requestPlan{leaseReplica: replicas[0].Address, sentinel: asked.via}, err
 }
 
@@ -212,17 +212,31 @@ func checkRanking(c clusterState, r report, best probeResult) error {
 	return nil
 }
 
-// checkOutdated checks that Sentinel can promote a replica that still has the old data. It does not
-// wait for the ranking, because all replicas are about to copy the restarted master.
-func (f failure) checkOutdated(c clusterState, replicas []Replica) error {
+// failoverInfoPeriod is the age above which a failover makes Sentinel refresh its record of a replica.
+const failoverInfoPeriod = time.Second
+
+// checkOutdated checks that Sentinel can promote a replica that still has the old data. All replicas
+// are about to copy the restarted master, so it cannot wait for exact records. It only waits until
+// the failover would refresh the wrong ones.
+func (f failure) checkOutdated(c clusterState, replicas []Replica, asked report) error {
+	anyAhead, level, refreshed := false, true, true
 	for _, replica := range replicas {
 		p := c.nodes[replica.Address]
 		data := replicaData{history: p.history, offset: p.offset, keys: p.keys}
-		if replica.Refused == "" && p.status != statusLoading && !p.data.loading && data.isAhead(f.data, f.restarted) {
-			return nil
+		listed, ok := asked.replica(replica.Address)
+		anyAhead = anyAhead || ok && listed.Refused == "" && !p.data.loading && data.isAhead(f.data, f.restarted)
+		if p.status == statusReplica {
+			level = level && p.replicaOffset == c.nodes[replicas[0].Address].replicaOffset
+			refreshed = refreshed && (!ok || listed.Offset == p.replicaOffset || listed.infoAge > failoverInfoPeriod)
 		}
 	}
-	return errors.New("no replica that has the earlier data can be promoted")
+	switch {
+	case !anyAhead:
+		return errors.New("no replica that has the earlier data can be promoted")
+	case !level && !refreshed:
+		return fmt.Errorf("the replicas' offsets differ, and the Sentinel at %s would not read them again before it selects one", asked.via)
+	}
+	return nil
 }
 
 // checkDemoted checks that the master replicates from one of its replicas, and that every node that

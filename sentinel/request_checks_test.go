@@ -21,7 +21,7 @@ func crashedCluster() (failure, *clusterState) {
 		r := report{via: "s" + id, id: id, addr: "m", epoch: 1, flags: "master", role: "master", receivedAt: now, numReplicas: 2,
 			downAfter: 30 * time.Second, pings: pingTimes{downAfter: 30 * time.Second}}
 		for _, addr := range []string{"b", "a"} {
-			r.replicas = append(r.replicas, Replica{Address: addr, announced: addr, Flags: "slave", Offset: 50, Priority: 100})
+			r.replicas = append(r.replicas, Replica{Address: addr, announced: addr, Flags: "slave", Offset: 50, Priority: 100, infoAge: 2 * time.Second})
 		}
 		c.sentinels.reachable = append(c.sentinels.reachable, r)
 	}
@@ -65,6 +65,7 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		records("b", func(r *Replica) { r.Flags, r.Refused = "s_down,slave", "is down" })
 	}
 	restarted := func(h replHistory) { f.kind, f.restarted = masterOutdated, h }
+	justRead := func(r *Replica) { r.infoAge = 400 * time.Millisecond }
 	wiped := func(p *probeResult) { p.history.id, p.keys = "y", 0 }
 	demoted := func() { // m follows a, and b follows m
 		f.kind = masterDemoted
@@ -108,11 +109,13 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		"best replica has priority 0":  {func() { knownLag(); priority("b", 0) }, "could promote a"},
 		"lagging one has priority 0":   {func() { knownLag(); priority("a", 0) }, ""},
 
-		"restarted empty, lag is unknown": {func() { restarted(replHistory{id: "y"}); lag() }, ""},
-		"restarted, one replica wiped":    {func() { restarted(replHistory{id: "y"}); node("a", wiped) }, ""},
-		"restarted, all wiped":            {func() { restarted(replHistory{id: "y"}); node("a", wiped); node("b", wiped) }, "no replica that has"},
-		"restarted, older snapshot":       {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 99}) }, ""},
-		"restarted, complete snapshot":    {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 100}) }, "no replica that has"},
+		"restarted empty, lag is unknown":   {func() { restarted(replHistory{id: "y"}); lag() }, ""},
+		"restarted, lag, records are new":   {func() { restarted(replHistory{id: "y"}); lag(); records("b", justRead) }, "would not read them again"},
+		"restarted, level, records are new": {func() { restarted(replHistory{id: "y"}); records("b", justRead) }, ""},
+		"restarted, one replica wiped":      {func() { restarted(replHistory{id: "y"}); node("a", wiped) }, ""},
+		"restarted, all wiped":              {func() { restarted(replHistory{id: "y"}); node("a", wiped); node("b", wiped) }, "no replica that has"},
+		"restarted, older snapshot":         {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 99}) }, ""},
+		"restarted, complete snapshot":      {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 100}) }, "no replica that has"},
 
 		"demoted":               {demoted, ""},
 		"demoted, replica lags": {func() { demoted(); node("b", func(p *probeResult) { p.offset = 99 }) }, "b lacks data"},
