@@ -53,4 +53,5 @@
 //	watcher.go           polls one Sentinel; subscription.go receives its events
 //	tracker.go           runs the state machine and publishes the Views
 //	switchover.go        a planned failover
+//	request.go           asks for a failover after a crash; request_checks.go decides when
 package sentinel

@@ -17,7 +17,7 @@ type replicationState struct {
 	addr, role, runID string
 	announced         string // host:port as the Sentinels announce it; set for candidates
 	streamID          string // master_replid
-	fullSyncs         int    // full copies that it has begun to send
+	fullSyncs         int    // full copies that it has been asked for
 	offset            int64
 	linkUp            bool
 	version           node.Version

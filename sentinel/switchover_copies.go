@@ -22,7 +22,8 @@ func (s *switchover) reportCopies(ctx context.Context) {
 	}
 	var following, copies int
 	for {
-		f, c := s.countFollowers(ctx, master, nodes)
+		f := s.countFollowers(ctx, master, nodes)
+		c := s.countCopies(ctx, nodes) // second, to include a copy that has just ended
 		if ctx.Err() != nil {
 			break // the queries were interrupted
 		}
@@ -38,21 +39,23 @@ func (s *switchover) reportCopies(ctx context.Context) {
 	s.progressf("%d of %s following %s; full copies so far: %d", following, plural(len(nodes)-1, "replica"), master, copies)
 }
 
-// countFollowers returns how many nodes have loaded the data of master and receive its stream, and
-// how many full copies the nodes have begun to send since the checks.
-func (s *switchover) countFollowers(ctx context.Context, master string, nodes []replicationState) (following, copies int) {
+// countFollowers returns how many nodes have loaded the data of master and receive its stream.
+func (s *switchover) countFollowers(ctx context.Context, master string, nodes []replicationState) (n int) {
 	current, _ := s.p.queryReplication(ctx, master)
-	for _, before := range nodes {
-		now, err := s.p.queryReplication(ctx, before.addr)
-		if err != nil {
-			continue
-		}
-		if now.runID == before.runID {
-			copies += now.fullSyncs - before.fullSyncs
-		}
-		if now.linkUp && now.streamID == current.streamID {
-			following++
+	for _, node := range nodes {
+		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.linkUp && now.streamID == current.streamID {
+			n++
 		}
 	}
-	return following, copies
+	return n
+}
+
+// countCopies returns how many full copies the nodes have been asked for since the checks.
+func (s *switchover) countCopies(ctx context.Context, nodes []replicationState) (n int) {
+	for _, before := range nodes {
+		if now, err := s.p.queryReplication(ctx, before.addr); err == nil && now.runID == before.runID {
+			n += now.fullSyncs - before.fullSyncs
+		}
+	}
+	return n
 }

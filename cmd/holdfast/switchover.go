@@ -25,6 +25,10 @@ flight have finished and the replicas have caught up, and then asks a Sentinel t
 over. No acknowledged write is lost, and clients notice only a pause. If the switchover
 fails, the old master keeps serving.
 
+The old master becomes a replica just before the promotion, so that no node needs a full
+copy of the data set. If holdfast's login may not do that, or with --late-demotion, it
+becomes one afterwards.
+
 Only commands that pass through this holdfast are held. With --fence-writers, the old
 master also rejects writes from all other clients (NOREPLICAS) during the switchover.
 Its setting is restored afterwards, even if the switchover fails.

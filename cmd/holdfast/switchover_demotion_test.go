@@ -87,12 +87,16 @@ func TestLateDemotionIsReportedWithItsCopies(t *testing.T) {
 		t.Run(reason, func(t *testing.T) {
 			user := []string{"--user", "holdfast", "on", ">secret", "~*", "&*", "+@all", cmp.Or(denied, "+ping")}
 			env := startEnvWithNodeArgs(t, "redis: {username: holdfast, password: secret}\n", user...)
-			env.startExpiringKeys()
 			var args []string
 			if denied == "" {
 				args = []string{"--late-demotion"}
 			}
+			var wg sync.WaitGroup
+			stop := make(chan struct{})
+			wg.Go(func() { (&listWriter{key: "direct"}).write(env.oldMaster.Addr, stop) }) // takes the other replica past the promotion
 			code, output := env.switchover(args...)
+			close(stop)
+			wg.Wait()
 			if code != exitOK || !strings.Contains(output, "will probably need a full copy") || !strings.Contains(output, reason) || !strings.Contains(output, "full copies so far: 1\n") {
 				t.Errorf("exit code %d, want 0 and one full copy for the reason %s", code, reason)
 			}
