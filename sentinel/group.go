@@ -169,6 +169,7 @@ func (g *Group) Run(ctx context.Context) {
 	}
 	for _, r := range g.requesters {
 		running.Go(func() { r.run(ctx) })
+		running.Go(func() { r.pauseOutdatedMasters(ctx) })
 	}
 	for _, selector := range g.selectors {
 		running.Go(func() { selector.run(ctx) })

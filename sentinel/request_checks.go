@@ -101,6 +101,8 @@ func (f failure) isDownBy(r report, t time.Time) bool {
 	switch f.kind {
 	case masterCrashed:
 		return r.expectedDownAt().Before(t)
+	case masterOutdated: // it replies again, unless it is paused
+		return r.pings.sinceOK > maxPingGap && r.expectedDownAt().Before(t)
 	case masterDemoted:
 		return r.role == "slave" && r.roleSince.Add(r.downAfter+demotedDownDelay).Before(t)
 	}

@@ -127,10 +127,11 @@ type MasterStats struct {
 	Reason  string // reason for the current state; View.Reason is the one the View began with
 	takenAt time.Time
 
-	foreign   map[string]bool // addresses of Sentinels that belong to another group
-	lineage   Lineage
-	sentinels sentinelTally
-	failure   failure
+	foreign      map[string]bool // addresses of Sentinels that belong to another group
+	lineage      Lineage
+	sentinels    sentinelTally
+	failure      failure
+	restartWatch restartWatch
 
 	Refused      bool      // the master is not served because of failover.lineage: require
 	Unserved     time.Time // when the master stopped being served; zero while it is served
@@ -217,6 +218,7 @@ func (m *stateMachine) stats() *MasterStats {
 		foreign:        maps.Clone(m.foreign),
 		lineage:        m.lineage,
 		sentinels:      t,
+		restartWatch:   m.restartWatch(t),
 		failure:        m.failure(),
 		Refused:        m.lineage.Refused && m.addr != "",
 		LoginRefused:   m.probes[m.addr].loginRefused,

@@ -37,6 +37,7 @@ type Tracker struct {
 	memberUpdates   chan []member
 	missedPolls     chan missedPoll
 	probeResults    chan probeResult
+	otherProbes     chan probeResult // of probes that run has not started
 	doubts          chan doubtReport
 	probeRequests   chan struct{}
 	manualFences    chan manualFence
@@ -87,6 +88,7 @@ func newTracker(name string, opts options, probe func(context.Context, string) p
 		memberUpdates: make(chan []member),
 		missedPolls:   make(chan missedPoll),
 		probeResults:  make(chan probeResult, 1), // buffered, so that the probe in flight never blocks
+		otherProbes:   make(chan probeResult),
 		doubts:        make(chan doubtReport, 1),
 		probeRequests: make(chan struct{}, 1),
 
@@ -142,9 +144,9 @@ func (t *Tracker) VerifiedSince(v *View, after time.Time) bool {
 	return t.View() == v && s.View.Seq == v.Seq && s.Affirmed.After(after)
 }
 
-// sendReport, sendEvent, sendMembers and sendMissedPoll pass an input to the tracker's goroutine.
-// They block until it is received, which takes microseconds, or until ctx is done. When sendEvent
-// returns, the View reflects the event.
+// sendReport, sendEvent, sendProbe, sendMembers and sendMissedPoll pass an input to the tracker's
+// goroutine. They block until it is received, which takes microseconds, or until ctx is done. When
+// sendEvent or sendProbe returns, the View reflects the input.
 
 func (t *Tracker) sendReport(ctx context.Context, r report) {
 	select {
@@ -156,9 +158,20 @@ func (t *Tracker) sendReport(ctx context.Context, r report) {
 func (t *Tracker) sendEvent(ctx context.Context, e event) {
 	select {
 	case t.events <- e:
+		t.awaitProcessed(ctx)
 	case <-ctx.Done():
-		return
 	}
+}
+
+func (t *Tracker) sendProbe(ctx context.Context, p probeResult) {
+	select {
+	case t.otherProbes <- p:
+		t.awaitProcessed(ctx)
+	case <-ctx.Done():
+	}
+}
+
+func (t *Tracker) awaitProcessed(ctx context.Context) {
 	select {
 	case t.barrier <- struct{}{}:
 	case <-ctx.Done():
@@ -205,6 +218,8 @@ func (t *Tracker) run(ctx context.Context) {
 			if wanted {
 				t.machine.handleProbe(time.Now(), p)
 			}
+		case p := <-t.otherProbes:
+			t.machine.handleProbe(time.Now(), p)
 		case result := <-t.demotionResults:
 			t.demoting.cancel()
 			t.demoting = activeDemotion{}
@@ -280,14 +295,19 @@ func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResul
 // runProbe is the goroutine of one probe. It returns when the node replies, the timeout expires or
 // ctx is done.
 func (t *Tracker) runProbe(ctx context.Context, addr string, baseline restartBaseline) {
+	t.probeResults <- t.probeAndCompare(ctx, addr, baseline)
+}
+
+// probeAndCompare probes a node, and also its replicas if it is a master that has restarted.
+func (t *Tracker) probeAndCompare(ctx context.Context, addr string, baseline restartBaseline) probeResult {
 	p := t.probe(ctx, addr)
 	if p.status == statusMaster && baseline.needsReplicas(p) {
 		p.restart = t.prober.queryAfterRestart(ctx, addr, baseline.replicas)
 	}
 	if ctx.Err() != nil {
-		p = probeResult{} // discard the result of a cancelled probe
+		return probeResult{} // discard the result of a cancelled probe
 	}
-	t.probeResults <- p
+	return p
 }
 
 func (p *activeProbe) reset() {

@@ -97,6 +97,7 @@ func TestMasterThatRestartsEmptyIsReplaced(t *testing.T) {
 	c.SendRaw("GET kept\r\n")
 	env.awaitReadyz(t, 503, "restarted with less data than")
 	env.log.await(t, "not requesting a failover yet", "another holdfast")
+	env.log.await(t, "paused the restarted master")
 	if code, stdout, stderr := runCLI(t, "reload", "-a", env.health); code != exitOK {
 		t.Fatalf("reload: %s%s", stdout, stderr)
 	}

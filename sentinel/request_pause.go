@@ -1,0 +1,90 @@
+package sentinel
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast/node"
+)
+
+// Without repl-diskless-sync-delay, a replica copies a restarted master as soon as it reconnects,
+// which it tries every second. holdfast therefore watches closely for the restart, and pauses a
+// master that has less data than a replica until that replica is promoted. The pause ends by itself.
+
+const (
+	restartProbeInterval = 5 * time.Millisecond
+	maxRestartWatch      = time.Minute // after that, only the tracker's probes notice a restart
+
+	restartPause = 3 * time.Second
+	// minDownAfterForPause leaves time for the requested failover to be announced before the pause
+	// makes a Sentinel start another.
+	minDownAfterForPause = restartPause + announcementTime
+)
+
+// restartWatch is what the state machine knows about a master that may restart, or just has.
+type restartWatch struct {
+	addr     string // "" if the master is not to be watched
+	baseline restartBaseline
+}
+
+// restartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
+// selected replica can copy the master until it is promoted.
+func (m *stateMachine) restartWatch(t sentinelTally) restartWatch {
+	if !m.opts.requestFailover || !m.outage.active && m.outdatedReason() == "" || len(m.lineage.Accepted.Attached) == 0 ||
+		slices.ContainsFunc(t.reachable, func(r report) bool { return r.downAfter < minDownAfterForPause }) {
+		return restartWatch{}
+	}
+	p, baseline := m.probes[m.addr], m.restartBaseline(m.addr)
+	restarting := (p.connRefused || p.status == statusLoading) && m.now.Sub(m.outage.Began) < maxRestartWatch
+	if baseline.runID == "" || !restarting && !baseline.outdated {
+		return restartWatch{}
+	}
+	return restartWatch{m.addr, baseline}
+}
+
+// pauseOutdatedMasters pauses each process that restarts with less data than a replica, once. It
+// returns when ctx is done.
+func (r *requester) pauseOutdatedMasters(ctx context.Context) {
+	pausedRunID := ""
+	for ctx.Err() == nil {
+		v, w := r.t.View(), r.t.snapshot.Load().restartWatch
+		switch {
+		case w.addr == "", w.baseline.outdated && w.baseline.runID == pausedRunID:
+			awaitChange(ctx, v)
+		case w.baseline.outdated:
+			pausedRunID = w.baseline.runID
+			r.pause(ctx, w.addr, pausedRunID)
+		default:
+			// The tracker decides, and cannot probe the master itself once it is paused.
+			if p := r.t.probeAndCompare(ctx, w.addr, w.baseline); p.status == statusMaster {
+				r.t.sendProbe(ctx, p)
+			} else {
+				sleep(ctx, restartProbeInterval, nil)
+			}
+		}
+	}
+}
+
+// pause disconnects a master's replicas, and keeps them from synchronizing for restartPause.
+func (r *requester) pause(ctx context.Context, addr, runID string) {
+	err := r.t.prober.withConn(ctx, addr, func(c *node.Conn) error {
+		if err := checkRunID(c, runID); err != nil {
+			return err
+		}
+		// In this order, because the pause applies to this connection too.
+		replies, err := c.Pipeline([]string{"CLIENT", "KILL", "TYPE", "replica"}, []string{"CLIENT", "PAUSE", strconv.FormatInt(restartPause.Milliseconds(), 10)})
+		if err != nil {
+			return err
+		}
+		return cmp.Or(replies[0].Err(), replies[1].Err())
+	})
+	switch {
+	case err == nil:
+		r.t.log.Warn().Str("address", addr).Dur("pause_ms", restartPause).Msg("paused the restarted master, so that its replicas do not copy it")
+	case node.Refused(err): // otherwise another holdfast has probably paused it
+		r.t.log.Warn().Str("address", addr).Err(err).Msg("cannot pause the restarted master; its replicas may copy it before the failover")
+	}
+}
