@@ -113,9 +113,14 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		"restarted, lag, records are new":   {func() { restarted(replHistory{id: "y"}); lag(); records("b", justRead) }, "would not read them again"},
 		"restarted, level, records are new": {func() { restarted(replHistory{id: "y"}); records("b", justRead) }, ""},
 		"restarted, one replica wiped":      {func() { restarted(replHistory{id: "y"}); node("a", wiped) }, ""},
-		"restarted, all wiped":              {func() { restarted(replHistory{id: "y"}); node("a", wiped); node("b", wiped) }, "no replica that has"},
-		"restarted, older snapshot":         {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 99}) }, ""},
-		"restarted, complete snapshot":      {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 100}) }, "no replica that has"},
+		"restarted soon after a failover":   {func() { restarted(replHistory{id: "y"}); f.data = dataSample{ID: "w", PrevID: "x", PrevOffset: 90} }, ""},
+		"restarted, replicas are older": {func() {
+			restarted(replHistory{id: "y", prevID: "w", prevOffset: 95})
+			f.data = dataSample{ID: "w", PrevID: "x", PrevOffset: 90}
+		}, "no replica that has"},
+		"restarted, all wiped":         {func() { restarted(replHistory{id: "y"}); node("a", wiped); node("b", wiped) }, "no replica that has"},
+		"restarted, older snapshot":    {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 99}) }, ""},
+		"restarted, complete snapshot": {func() { restarted(replHistory{id: "y", prevID: "x", prevOffset: 100}) }, "no replica that has"},
 
 		"demoted":               {demoted, ""},
 		"demoted, replica lags": {func() { demoted(); node("b", func(p *probeResult) { p.offset = 99 }) }, "b lacks data"},

@@ -33,13 +33,13 @@ type restartWatch struct {
 // restartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
 // selected replica can copy the master until it is promoted.
 func (m *stateMachine) restartWatch(t sentinelTally) restartWatch {
-	if !m.opts.requestFailover || !m.outage.active && m.outdatedReason() == "" || len(m.lineage.Accepted.Attached) == 0 ||
+	if !m.opts.requestFailover || !m.outage.active && m.outdatedReason() == "" ||
 		slices.ContainsFunc(t.reachable, func(r report) bool { return r.downAfter < minDownAfterForPause }) {
 		return restartWatch{}
 	}
 	p, baseline := m.probes[m.addr], m.restartBaseline(m.addr)
 	restarting := (p.connRefused || p.status == statusLoading) && m.now.Sub(m.outage.Began) < maxRestartWatch
-	if baseline.runID == "" || !restarting && !baseline.outdated {
+	if len(baseline.replicas) == 0 || !restarting && !baseline.outdated {
 		return restartWatch{}
 	}
 	return restartWatch{m.addr, baseline}

@@ -192,21 +192,17 @@ func (m *stateMachine) checkReplicasAhead(p probeResult) {
 }
 
 // isAhead reports whether the replica has data of the master's old process that the new one lacks.
-// The replica may have been promoted since.
+// The replica may have been promoted since, or may still have the data of the master before.
 func (r replicaData) isAhead(old dataSample, restarted replHistory) bool {
-	offset := r.offset
-	switch {
-	case old.ID == "" || r.keys < 0 || r.history.id == restarted.id:
-		return false
-	case r.history.prevID == old.ID:
-		offset = r.history.prevOffset
-	case r.history.id != old.ID:
+	if old.ID == "" || r.history.id == "" || r.history.id == restarted.id || r.keys < 0 {
 		return false
 	}
-	if lastCommon, related := restarted.commonOffset(old.history()); related {
-		return offset > lastCommon
+	replicaEnd, hasOldData := r.history.commonOffset(old.history())
+	masterEnd, loadedOldData := restarted.commonOffset(old.history())
+	if !loadedOldData {
+		return hasOldData && r.keys > 0
 	}
-	return r.keys > 0
+	return hasOldData && min(replicaEnd, r.offset) > masterEnd
 }
 
 // describeKeys formats a key count, which is negative if it is unknown.

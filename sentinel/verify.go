@@ -45,7 +45,7 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 	}
 	for {
 		reply := t.lastReply.Load()
-		if reply.startedAt.After(since) && t.View() == v {
+		if !reply.startedAt.Before(since) && t.View() == v {
 			return nil
 		}
 		select {
