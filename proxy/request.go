@@ -228,6 +228,8 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return ok
 	}
 	switch {
+	case k == command.Watch && s.deferWatch():
+		return false
 	case r.Kills && s.usesSharedPool() && sessionKey(s).db != 0:
 		return l.handleScriptKill(s, frame)
 	case !l.ensureUpstream(s, r, frame):

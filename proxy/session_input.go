@@ -23,6 +23,7 @@ type clientInput struct {
 	mayHaveMore   bool // the backlog or the socket may have more input
 	socketDrained bool // the socket was read into the backlog until empty, and has had no event since
 	stalled       bool // the next command waits until all pending ones are answered; unrelated to sharedState.isStalled
+	watchDeferred bool // the next command is a WATCH that waits for a switchover; see FinishWatches
 	peerClosed    bool // the client has closed its side; some input may still be unread
 	eof           bool // all input has been read
 }

@@ -7,13 +7,14 @@ package proxy
 type waitReason uint8
 
 const (
-	waitInput    waitReason = iota // the client's next command; earlier ones may be in flight
-	notBlocked                     // nothing: it has more input, and continues in the next round
-	waitReplies                    // the replies to earlier commands, or the result of a lookup of clients
-	waitReplica                    // the replies from a replica
-	waitClient                     // the client, which must read its replies
-	waitSocket                     // room in its upstream's socket
-	waitHandover                   // another process, which will read its input
+	waitInput      waitReason = iota // the client's next command; earlier ones may be in flight
+	notBlocked                       // nothing: it has more input, and continues in the next round
+	waitReplies                      // the replies to earlier commands, or the result of a lookup of clients
+	waitReplica                      // the replies from a replica
+	waitClient                       // the client, which must read its replies
+	waitSocket                       // room in its upstream's socket
+	waitHandover                     // another process, which will read its input
+	waitSwitchover                   // a switchover, before which no transaction with WATCH may begin
 
 	waitMaster     // a serving View
 	waitUpstream   // a connection: a dial, a backoff, an auth probe, a lease or its turn in a pool
@@ -60,6 +61,8 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 		return waitSocket, l.now
 	case p != nil && l.isWindowFull(s):
 		return waitReplies, 0
+	case s.in.watchDeferred && s.backend.defersWatches():
+		return waitSwitchover, l.now
 	}
 	return notBlocked, 0
 }

@@ -218,6 +218,9 @@ func (s *State) acceptHello(args [][]byte) {
 	}
 }
 
+// Watching reports whether a WATCH is in force.
+func (s *State) Watching() bool { return s != nil && s.watching }
+
 // WatchLost reports whether a WATCH was lost with its connection, so that the next EXEC must return
 // null.
 func (s *State) WatchLost() bool { return s != nil && s.watchLost }

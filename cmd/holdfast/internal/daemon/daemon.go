@@ -90,6 +90,8 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
 		Switchover: func(ctx context.Context, opts sentinel.Switchover) error {
 			opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
+			opts.FinishWatches = func(ctx context.Context) func() { return p.FinishWatches(ctx, opts.Master) }
+			opts.CountWatches = func(ctx context.Context) int { return p.CountWatches(ctx, opts.Master) }
 			return group.Switchover(ctx, opts)
 		},
 		Occupant: func(ctx context.Context) int {
