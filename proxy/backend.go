@@ -36,7 +36,8 @@ type backend struct {
 
 	ackTrackers []*ackTracker // one for each listener that waits for replicas or sets max_unreplicated
 
-	watchDeferrals int // calls of FinishWatches that have not resumed yet
+	postponedCheckAt instant // when checkPostponed is due; zero if it is not
+	watchDeferrals   int     // calls of FinishWatches that have not resumed yet
 
 	writesPaused      bool            // the node pauses writes but answers other commands
 	pinWritesUsers    map[string]bool // users whose writes need an exclusive upstream, because they may not send cmdWaitBarrier

@@ -24,6 +24,7 @@ func (l *loop) tick() {
 		l.closeIdleReplicaPools(backend)
 		l.expireAcks(backend)
 		l.checkAuthProbeStall(backend)
+		l.checkPostponed(backend)
 	}
 	l.checkWatched()
 	l.checkDeadlines()
@@ -37,7 +38,7 @@ func (l *loop) tickDelay() (delay time.Duration, ok bool) {
 	delay, soon := spareIdleTimeout, l.draining || l.stalled || l.heldBytes > l.proxy.maxHeldBytes
 	for _, backend := range l.backends {
 		ok = ok || len(backend.spares)+len(backend.replicaPools) > 0
-		soon = soon || backend.authProbe.upstream != nil
+		soon = soon || backend.authProbe.upstream != nil || backend.postponedCheckAt != 0
 		for _, acks := range backend.ackTrackers {
 			soon = soon || acks.requestInFlight() || len(acks.sessions) > 0 || acks.shouldPoll(l.now)
 		}

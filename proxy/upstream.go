@@ -57,6 +57,7 @@ type upstream struct {
 	closedBeforeResume bool
 
 	unblock unblockState // whether CLIENT UNBLOCK was requested for it
+	kill    killState    // whether the node was asked to close it, because it has postponed a command
 
 	revokedLogin  *revokedLogin // set while it is leased to a session
 	irreplaceable bool          // the node no longer accepts its login, so it cannot be replaced

@@ -174,6 +174,9 @@ const promotionGracePeriod = 3 * time.Second
 
 // onUpstreamClosed handles EOF or an error on an upstream.
 func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
+	if wait := u.applyKill(errno); wait {
+		return
+	}
 	reason := reasonClosedByNode
 	if errno != 0 {
 		reason = errno.Error()

@@ -26,6 +26,7 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	backend.priority = priority
 	clear(backend.revokedLogins)
 	backend.recordMaster(v, l.now)
+	backend.schedulePostponedCheck(l.now)
 	backend.applyViewToReplicas()
 	l.applyViewToAcks(backend)
 	l.applyViewToShared(backend, v)
@@ -113,7 +114,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 // resumeIfSameMaster reopens the upstream under a new View if that View serves the same master,
 // and reports whether it did.
 func (u *upstream) resumeIfSameMaster(v *sentinel.View) bool {
-	if !v.Serving() || !sameMaster(v, u.view) || u.state > upstreamSuspended {
+	if !v.Serving() || !sameMaster(v, u.view) || u.state > upstreamSuspended || u.kill >= killSent {
 		return false
 	}
 	u.view, u.closedBeforeResume = v, u.isExclusive() && sys.PeerClosed(u.fd)

@@ -1,7 +1,9 @@
 package redismodel
 
 import (
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 )
 
@@ -47,6 +49,27 @@ func (c *Conn) clientReply(args []string) string {
 		return errSyntax
 	}
 	return ""
+}
+
+// clientList supports only the filter ID, and has only the fields that holdfast reads. cmd is only
+// known for a blocked client.
+func (c *Conn) clientList(args []string) string {
+	if len(args) < 4 || !strings.EqualFold(args[2], "id") {
+		return failure("redismodel has only CLIENT LIST ID")
+	}
+	var text strings.Builder
+	for _, v := range c.node.Conns() {
+		if !slices.Contains(args[3:], strconv.FormatInt(v.ID, 10)) {
+			continue
+		}
+		flags, name := "N", "NULL"
+		if v.block != nil {
+			cmd, _ := c.node.version.lookup(v.block.args)
+			flags, name = "b", cmd.name
+		}
+		fmt.Fprintf(&text, "id=%d flags=%s obl=%d oll=0 omem=0 cmd=%s\n", v.ID, flags, len(v.out), name)
+	}
+	return c.verbatim(text.String())
 }
 
 // clientKill supports the filters ID, TYPE normal, TYPE pubsub, USER and SKIPME.

@@ -18,6 +18,7 @@ var handlers = map[string]handler{
 	"client": nil, "client|id": (*Conn).clientID, "client|setname": (*Conn).setName, "client|getname": (*Conn).getName,
 	"client|setinfo": (*Conn).setInfo, "client|reply": (*Conn).clientReply, "client|kill": (*Conn).clientKill,
 	"client|unblock": (*Conn).clientUnblock, "client|pause": (*Conn).clientPause, "client|unpause": (*Conn).clientUnpause,
+	"client|list": (*Conn).clientList,
 
 	"get": (*Conn).get, "mget": (*Conn).mget, "set": (*Conn).set, "del": (*Conn).del, "incr": (*Conn).incr, "getdel": (*Conn).getdel,
 	"rpush": (*Conn).rpush, "lpop": (*Conn).lpop, "llen": (*Conn).llen, "lrange": (*Conn).lrange, "blpop": (*Conn).blpop,

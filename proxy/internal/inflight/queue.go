@@ -368,6 +368,14 @@ func (q *Queue) MarkUnsent(n int) {
 	q.sentOff -= n
 }
 
+// MarkAllUnsent is MarkUnsent for all unanswered commands, which the node has discarded without
+// starting any. q may be nil.
+func (q *Queue) MarkAllUnsent() {
+	if q != nil {
+		q.MarkUnsent(q.sentOff - q.headOff)
+	}
+}
+
 // DropStreamedBytes drops the written bytes of the last command, which is being streamed. They will
 // never be resent.
 func (q *Queue) DropStreamedBytes() {
