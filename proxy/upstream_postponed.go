@@ -148,7 +148,7 @@ func (l *loop) finishPostponedCheck(check *postponedCheck, err error) {
 		}
 	}
 	if err != nil {
-		l.rateLimited("postponed", l.log.Warn()).Str("master", check.backend.master.name).Str("node", check.view.Master).Err(err).
+		l.rateLimited("postponed check", l.log.Warn()).Str("master", check.backend.master.name).Str("node", check.view.Master).Err(err).
 			Msg("cannot find out whether the fenced master has paused the unanswered writes; they get -UNCERTAIN if another node is promoted")
 	}
 }
