@@ -39,7 +39,17 @@ func TestFailoverReportWaitsForLoops(t *testing.T) {
 		defer l.mu.Unlock()
 		return len(l.tasks) > 1 || len(reports()) > 0
 	})
+	// No client would be held if the new master's connection were ready within the loop's round.
+	clientsHeld := make(chan struct{})
+	b.OnRead(func(c *redistest.Conn, _ []byte) {
+		select {
+		case <-clientsHeld:
+		case <-c.Done():
+		}
+	})
 	close(done)
+	eventually(t, "the clients to be held", func() bool { return int(env.proxy.listeners[0].master.waiting.Load()) >= len(clients) })
+	close(clientsHeld)
 	uncertain.expectPrefix("-UNCERTAIN ")
 	for _, c := range clients {
 		c.expect("$-1\r\n")

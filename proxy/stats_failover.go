@@ -82,7 +82,8 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 // master, or until failoverReportTimeout. It returns false if the View is superseded or ctx is
 // canceled first.
 func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.View) bool {
-	for range 2 { // the second round reads what clients sent before the first
+	// Clients start to wait at the end of a round, in which a loop runs its tasks at most twice.
+	for range 3 {
 		p.runOnAllLoops(func(*loop) {})
 	}
 	deadline := time.Now().Add(failoverReportTimeout)
