@@ -143,7 +143,7 @@ func TestSentinelMisconfigurationIsReported(t *testing.T) {
 		"+sentinel|get-master-addr-by-name", "+sentinel|master", "+sentinel|replicas", "+sentinel|sentinels")
 	d.cfg.Sentinel.Login = config.Login{Username: "lean", Password: "secret"}
 	d.cfg.Sentinel.AddressMap = map[string]string{d.Nodes[1].Addr: "127.0.0.1:1"}
-	d.waitForTroubles("rights-missing ckquorum", "sentinel-partial info", "sentinel-deaf channels", "node-unreachable 127.0.0.1:1")
+	d.waitForTroubles("rights-missing ckquorum", "sentinel-partial info", "sentinel-deaf channel", "node-unreachable 127.0.0.1:1")
 	d.cfg.Sentinel.Login, d.cfg.Sentinel.AddressMap = config.Login{}, nil
 
 	d.cfg.Listeners[0].Master = "mymaaster"

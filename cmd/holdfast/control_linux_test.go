@@ -53,10 +53,10 @@ func TestControlRequestsWorkOnlyOnTheSameMachine(t *testing.T) {
 				{"clients --kill 7", "no client has the ID"}, {"switchover --dry-run", "switchover failed"}, {"yield nonsense", "vip"}, {"reload", "reload failed"},
 			} {
 				args := append(strings.Fields(command[0]), "-a", address)
-				if code, out := runOn(t, network.Client, args...); code != exitFailure || !strings.Contains(out, "403") || !strings.Contains(out, "on the machine where holdfast runs") {
+				if code, out := runOn(t, network.Client, args...); code != exitFailure || !strings.Contains(out, "HTTP 403") || !strings.Contains(out, "on the machine where holdfast runs") {
 					t.Errorf("%s from another machine: exit code %d: %s", command[0], code, out)
 				}
-				if _, out := runOn(t, machine, args...); !strings.Contains(out, command[1]) || strings.Contains(out, "403") {
+				if _, out := runOn(t, machine, args...); !strings.Contains(out, command[1]) || strings.Contains(out, "HTTP 403") {
 					t.Errorf("%s: %s", command[0], out)
 				}
 			}
