@@ -123,6 +123,12 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 // isDown reports whether the Sentinels consider a replica down.
 func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
 
+// isReplacingData reports whether r may be flushing its old data for a full copy, during which it
+// answers no one. With repl-diskless-load, it does that while the copy is still being sent.
+func isReplacingData(r sentinel.Replica) bool {
+	return r.Loading || r.Sync != "" && r.Sync != "online" && r.Sync != "wait_bgsave"
+}
+
 // isEligible reports whether the Sentinels would promote r. That does not depend on its link, which
 // is down in every failover after a crash.
 func isEligible(r sentinel.Replica) bool {
@@ -137,7 +143,9 @@ func listsReplica(replicas []sentinel.Replica, addr string) bool {
 // over as master, or "" if it is. It does not consider r.Priority or r.Refused.
 func ReplicaProblem(r sentinel.Replica) string {
 	switch {
-	case isDown(r):
+	case r.Loading:
+		return "is flushing its old data or loading a full copy"
+	case isDown(r) && !isReplacingData(r):
 		return "does not answer the Sentinels"
 	case r.Sync != "" && r.Sync != "online":
 		return "is copying the whole data set"
@@ -251,8 +259,11 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 	default:
 		r := replicas[0]
 		reason := cmp.Or(r.Refused, ReplicaProblem(r), "has replica-priority 0")
-		if isDown(r) && s.findNode(r.Address).errorReply() != "" {
+		switch {
+		case isDown(r) && s.findNode(r.Address).errorReply() != "":
 			reason = "answers with an error"
+		case masterUp && isReplacingData(r):
+			reason = ReplicaProblem(r)
 		}
 		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)", name, countOf(len(replicas), "replica"), m.View.Master, r.Address, reason)
 	}
@@ -290,8 +301,12 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 			if refuses {
 				consequence = "writes are refused"
 			}
-			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; start the missing replicas, or lower acknowledge",
-				listener.Address, countOf(required, "replica"), name, countOf(linked, "linked replica"), consequence).
+			remedy := "start the missing replicas"
+			if slices.ContainsFunc(m.Replicas, isReplacingData) {
+				remedy = "wait until the replicas have loaded their full copies, start any that are missing"
+			}
+			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; %s, or lower acknowledge",
+				listener.Address, countOf(required, "replica"), name, countOf(linked, "linked replica"), consequence, remedy).
 				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 		case linked == required && refuses:
 			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
@@ -343,6 +358,10 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		s.suggestReset(trouble, m, r.Address)
 	case isDown(r) && n.errorReply() != "":
 		l.add("replica-down", name, r.Address, "replica %s of %s is running, but the Sentinels consider it down and cannot promote it, because it answers with an error: %s", r.Address, name, n.errorReply())
+	case masterUp && isReplacingData(r):
+		if !s.checkStuckReplica(l, m, r) {
+			addReplicaSyncing(l, name, r.Address, reason)
+		}
 	case isDown(r) && (masterUp && r.LinkUp && r.Sync == "online" || n.answered()):
 		l.add("replica-down", name, r.Address, "replica %s of %s is running but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
 	case isDown(r) || s.isUnreachable(r):
@@ -353,7 +372,9 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		// Without a master no replica is linked, so this is not the replica's problem.
 	case s.checkStuckReplica(l, m, r):
 	case r.Sync != "" && r.Sync != "online":
-		l.add("replica-syncing", name, r.Address, "replica %s of %s %s and cannot be promoted until it has finished", r.Address, name, reason)
+		addReplicaSyncing(l, name, r.Address, reason)
+	case !r.LinkUp && n.Loading:
+		addReplicaSyncing(l, name, r.Address, "is loading its data set")
 	case !r.LinkUp && r.Sync == "online":
 		l.add("replica-lagging", name, r.Address, "replica %s of %s %s; check whether it hangs, and its network link to the master", r.Address, name, reason)
 	case !r.LinkUp && r.Role != "master":
@@ -367,6 +388,10 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 	case r.Lag > maxLagBytes:
 		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind, so a failover to it would lose that data", r.Address, name, maxLagBytes>>20)
 	}
+}
+
+func addReplicaSyncing(l *troubleList, master, addr, reason string) {
+	l.add("replica-syncing", master, addr, "replica %s of %s %s and cannot be promoted until it has finished", addr, master, reason)
 }
 
 // findNode returns the poll result for addr, or a zero Node if it was not polled.
@@ -407,6 +432,8 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 		case n.Refused && !isMaster:
 			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (holdfast rereads the file automatically)",
 				n.Address, name, n.Fault)
+		case n.Fault != "" && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isReplacingData(r) }):
+			// checkReplica reports why it does not answer.
 		case n.Fault != "" && !isMaster && !s.justFailedOver(m) && s.sentinelsReach(m, n.Address):
 			advice := "; if it is running, check the firewall, redis.tls and sentinel.address_map"
 			if errorCode.MatchString(n.Fault) {

@@ -41,11 +41,13 @@ type Node struct {
 	AuthOptional bool // the default user may run commands without a password
 	ViaLoopback  bool // holdfast connects to the node over loopback
 
+	Loading bool         // it is loading a data set, from its own disk or from its master
 	Role    string       // master or slave; "" if unknown
 	Version node.Version // zero if unknown
 	Modules []string     // names of the loaded modules, sorted; nil if unknown
 
-	copies fullCopies
+	copies   fullCopies
+	timedOut bool // the poll got no reply in time
 }
 
 // promotionCommands are the commands that a Sentinel uses to promote or demote a node.
@@ -157,6 +159,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 			_ = reply.Info(info)
 		}
 		n.info, n.Role, n.Modules = info, info["role"], parseModules(replies[5])
+		n.Loading = info["loading"] == "1"
 		n.Version = cmp.Or(node.ParseVersion(info), c.Greeting.Version())
 		n.Clients, _ = strconv.Atoi(info["connected_clients"])
 		n.Overfull, n.Unsaved = exceedsMaxmemory(info), info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err"
@@ -188,7 +191,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 		return nil
 	})
 	if err != nil {
-		n.Fault = err.Error()
+		n.Fault, n.timedOut = err.Error(), node.IsUnreachable(err)
 		if n.Refused = node.Refused(err) && (strings.HasPrefix(n.Fault, "WRONGPASS") || strings.HasPrefix(n.Fault, "NOAUTH")); n.Refused && p.logins[name] == (config.Login{}) {
 			return polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login; clients authenticate themselves
 		}

@@ -33,14 +33,14 @@ func (p *NodePoller) Run(ctx context.Context) {
 	}
 }
 
-// nodeStates returns a text that changes when a node is added, changes its role, goes down or comes
-// back.
+// nodeStates returns a text that changes when a node is added, changes its role, goes down, comes
+// back, or begins or ends loading a full copy.
 func nodeStates(masters []sentinel.MasterStats) string {
 	var b strings.Builder
 	for _, m := range masters {
 		fmt.Fprintln(&b, m.View.Master, m.Reboots, m.Events["+sdown"], m.Events["-sdown"])
 		for _, r := range m.Replicas {
-			fmt.Fprintln(&b, r.Address, r.Flags)
+			fmt.Fprintln(&b, r.Address, r.Flags, isReplacingData(r))
 		}
 	}
 	return b.String()

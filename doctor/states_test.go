@@ -124,6 +124,10 @@ func TestTroublesFitTheState(t *testing.T) {
 	refuses := polled(Node{Address: "b:1", Fault: "connection refused"})
 	staysMaster := changeReplica(0, func(r *sentinel.Replica) { r.Role, r.LinkUp, r.Sync = "master", false, "" })
 	silent := func(_ *Snapshot, m *sentinel.MasterStats) { m.Silent, m.Affirmed = true, time.Time{} }
+	replacesData := func(flags, sync string) change {
+		return changeReplica(0, func(r *sentinel.Replica) { r.Flags, r.LinkUp, r.Sync, r.Loading = flags, false, sync, sync == "online" })
+	}
+	timesOut := polled(Node{Address: "b:1", Fault: "i/o timeout"})
 	for name, c := range map[string]struct {
 		changes       []change
 		want, wantNot string // in the output of Format
@@ -183,6 +187,13 @@ func TestTroublesFitTheState(t *testing.T) {
 		"expired Sentinel, abandoned": {[]change{masterDies, expired("s1:1"), abandoned("not-elected", 0)}, "s1:1 has expired; renew it  [failover-abandoned]", "split vote"},
 		"expired master":              {[]change{masterDies, allDown, expired("a:1")}, "a:1 has expired; renew it  [master-stuck]", "FAILOVER"},
 		"expired, but still eligible": {[]change{masterDies, expired("c:1"), abandoned("no-good-slave", 0)}, "was eligible", ""},
+
+		"flushing":                 {[]change{replacesData("slave", "online"), timesOut}, "flushing its old data", "warning"},
+		"flushing, down":           {[]change{replacesData("s_down,slave", "online"), timesOut}, "flushing its old data", "warning"},
+		"flushing, diskless load":  {[]change{replacesData("s_down,slave", "send_bulk"), timesOut}, "is copying", "warning"},
+		"down before a copy":       {[]change{replacesData("s_down,slave", "wait_bgsave")}, "[replica-down]", ""},
+		"loading from its disk":    {[]change{changeReplica(0, unlinked), polled(Node{Address: "b:1", Loading: true})}, "is loading its data set", "warning"},
+		"only replica is flushing": {[]change{replacesData("s_down,slave", "online"), changeReplica(0, func(r *sentinel.Replica) { r.Refused = "is not replying" }), replicaDies(1)}, "(b:1 is flushing", ""},
 
 		"split vote":                  {[]change{masterDies, abandoned("not-elected", 0)}, "SENTINEL CKQUORUM m", "REPLICAS"},
 		"promotion timed out":         {[]change{masterDies, abandoned("slave-timeout", 0)}, "SLAVEOF", "REPLICAS"},

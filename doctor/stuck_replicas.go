@@ -151,9 +151,14 @@ func (p *NodePoller) countFullCopies(m sentinel.MasterStats, nodes []polledNode)
 const repollDelay = 4 * time.Second
 
 // repollIfCopying polls again if a replica is getting a full copy, because one poll cannot show
-// that the copy keeps failing.
+// that the copy keeps failing. It also does so if a linked replica did not answer, because one probe
+// of the master cannot show that the replica is flushing its old data.
 func (p *NodePoller) repollIfCopying(ctx context.Context) {
-	if !slices.ContainsFunc(p.Nodes(), func(n Node) bool { return n.copies.attempted }) {
+	polled := Snapshot{Nodes: p.Nodes()}
+	mayBeFlushing := func(m sentinel.MasterStats) bool {
+		return slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Sync != "" && polled.findNode(r.Address).timedOut })
+	}
+	if !slices.ContainsFunc(polled.Nodes, func(n Node) bool { return n.copies.attempted }) && !slices.ContainsFunc(p.masters(), mayBeFlushing) {
 		return
 	}
 	select {

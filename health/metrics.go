@@ -278,7 +278,7 @@ func (out metricSink) master(m sentinel.MasterStats) {
 		out.gauge("master_replicas", "Replicas of the master that the Sentinels know. Absent while no Sentinel reports them.", float64(len(m.Replicas)), labels...)
 	}
 	if !m.Stale.Attached {
-		out.gauge("master_attached_replicas", "Connected replicas, as reported by the master. Absent while it does not report them.", float64(m.AttachedReplicas), labels...)
+		out.gauge("master_attached_replicas", "Connected replicas that are not loading, as reported by the master. Absent while it does not report them.", float64(m.AttachedReplicas), labels...)
 	}
 	out.gauge("master_sentinels_known", "Sentinels that monitor the master, including unreachable ones.", float64(m.KnownSentinels), labels...)
 	out.gauge("master_sentinels_answering", "Reachable Sentinels that monitor the master.", float64(m.SightedSentinels), labels...)

@@ -57,7 +57,7 @@ type Master struct {
 	LastProbe string             `json:"last_probe,omitempty"` // result of the last role probe
 	LastProof time.Time          `json:"last_proof,omitzero"`  // when the node last replied role:master
 	Sentinels SentinelCounts     `json:"sentinels"`
-	Attached  int                `json:"attached_replicas"` // number of connected replicas, as reported by the master
+	Attached  int                `json:"attached_replicas"` // number of connected replicas that are not loading, as reported by the master
 	Replicas  []sentinel.Replica `json:"replicas"`          // the first 100 replicas, sorted by address
 	Restarts  uint64             `json:"restarts"`          // restarts of the master without a failover
 	Losses    uint64             `json:"losses"`            // restarts that came back with an older or empty data set

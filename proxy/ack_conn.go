@@ -92,7 +92,7 @@ func (l *loop) handleAckReply(cc *controlConn, in *replyBuffer) bool {
 type ackResult struct {
 	replies int // number of replies so far
 	acked   int // replicas that have all writes made before the request
-	linked  int // replicas connected to the master
+	linked  int // replicas connected to the master and not loading
 }
 
 // add records the next of the replies to PUBLISH, ROLE and WAIT, and reports whether it was the last.
@@ -108,14 +108,21 @@ func (r *ackResult) add(reply node.Reply) (done bool, err error) {
 	return r.replies == 3, reply.Err()
 }
 
-// countRoleReplicas returns the number of replicas in a master's reply to ROLE.
-func countRoleReplicas(role node.Reply) int {
+// countRoleReplicas returns the number of replicas in a master's reply to ROLE. It leaves out those
+// with the offset 0, which have acknowledged nothing because they are still loading a full copy. Any
+// other replica acknowledges as soon as a WAIT asks it to.
+func countRoleReplicas(role node.Reply) (n int) {
 	fields, err := role.List()
 	if err != nil || len(fields) < 3 {
 		return 0
 	}
 	replicas, _ := fields[2].List()
-	return len(replicas)
+	for _, replica := range replicas {
+		if entry, _ := replica.Strings(); len(entry) < 3 || entry[2] != "0" { // host, port, offset
+			n++
+		}
+	}
+	return n
 }
 
 // onControlConnError closes the control connection. If the connection worked before, the master may

@@ -1,12 +1,14 @@
 package proxy
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/sentinel"
 )
 
 // replicaListeners configures each kind of listener that sends reads to replicas. The first four
@@ -159,7 +161,8 @@ func (env replicaEnv) startFullSync(replica *redistest.Node) {
 	})
 	startedAt := time.Now()
 	eventually(env.t, "the master to report the replica as connected", func() bool {
-		return env.group.Stats().Masters[0].Affirmed.After(startedAt) && countLinkedReplicas(env.tracker.View()) == len(env.cluster.Nodes)-1
+		return env.group.Stats().Masters[0].Affirmed.After(startedAt) &&
+			!slices.ContainsFunc(env.tracker.View().Replicas(), func(r sentinel.Replica) bool { return r.Sync != "online" })
 	})
 }
 

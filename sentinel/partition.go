@@ -32,6 +32,7 @@ type replicaCounts struct {
 	expectedSeenAt    time.Time // when that count was last seen
 	attached          int       // count in the last probe
 	responsive        int       // attached replicas that are not late
+	loading           int       // attached replicas that are loading; they are no sign of a partition
 	lateProbes        int       // consecutive probes with too few responsive replicas and Sentinels
 }
 
@@ -39,6 +40,7 @@ type replicaCounts struct {
 func (m *stateMachine) countReplicas(p probeResult) {
 	counts, t := &m.replicas, m.tallySentinels()
 	counts.reported, counts.attached, counts.responsive = true, p.attached, p.responsive
+	counts.loading = countLoading(m.verified.replicas)
 	switch late := p.responsive*2 < counts.expected; {
 	case !late:
 		counts.lateProbes = 0

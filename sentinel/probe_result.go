@@ -44,7 +44,7 @@ type probeResult struct {
 	replicas    []connectedReplica
 	ackedOffset int64 // highest offset that a replica has acknowledged
 	keys        int64 // in all databases
-	attached    int   // replicas that are online and have acknowledged recently
+	attached    int   // replicas that are online and were heard from recently
 	responsive  int   // attached replicas that acknowledged within about the last second
 
 	replicaOffset int64 // slave_repl_offset, by which Sentinel ranks replicas
@@ -90,7 +90,13 @@ func (m *stateMachine) handlePromotion(f *fence) {
 
 // recordVerifiedMaster records a probe in which the accepted master reported role:master.
 func (m *stateMachine) recordVerifiedMaster(p probeResult) {
-	m.recordOffset(p, m.verified.addr != p.addr || m.verified.runID != p.runID)
+	previous := m.verified
+	newProcess := previous.addr != p.addr || previous.runID != p.runID
+	if newProcess {
+		previous = probeResult{}
+	}
+	p.markLoading(previous)
+	m.recordOffset(p, newProcess)
 	m.verified = p
 	m.checkLineage(p)
 }

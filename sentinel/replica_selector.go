@@ -220,10 +220,13 @@ func (s *ReplicaSelector) avoidOldMaster(master *View, stats *MasterStats) {
 	}
 }
 
-// noReplicaReason explains why no replica is selected. It uses the error of the first eligible
-// replica that failed a probe.
+// noReplicaReason explains why no replica is selected. It names the first replica that is loading,
+// or that is eligible and failed a probe.
 func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 	for _, r := range all {
+		if r.Loading { // it does not reply while it flushes, so its probe may have timed out
+			return r.Address + " is loading its data set"
+		}
 		if reason := s.probeErrors[r.Address]; reason != "" && !r.isExcluded(&s.listener) {
 			return reason
 		}
@@ -278,7 +281,7 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 		}
 		if r.Address == current {
 			n++
-			if syncing := r.Sync != "" && r.Sync != "online"; r.LinkUp || inGracePeriod && !syncing {
+			if syncing := r.Loading || r.Sync != "" && r.Sync != "online"; r.LinkUp || inGracePeriod && !syncing {
 				n += 8
 			}
 		}

@@ -28,6 +28,8 @@ type Replica struct {
 	Sync     string  `json:"sync,omitempty"` // state reported by the master: wait_bgsave, send_bulk or online; "" if not connected or unknown
 	Priority int     `json:"priority"`       // replica-priority: the lowest is promoted first, and 0 is never promoted
 
+	Loading bool `json:"loading"` // it has received a full copy, and is flushing its old data or loading the copy; link_up is then false
+
 	Refused string `json:"refused,omitempty"` // why Sentinel would not promote it now; "" if it is eligible
 
 	LinkUnknown bool      `json:"link_unknown"` // true if nothing current is known about its link; link_up is then false, and offset is the last one known
@@ -107,9 +109,13 @@ func (r *report) ineligibleReason(fields map[string]string, priority int) string
 // connectedReplica is a replica as listed in its master's INFO.
 type connectedReplica struct {
 	addr   string        // host:port as it announces itself
-	state  string        // "online" once it has the whole data set
-	offset int64         // acknowledged offset
-	lag    time.Duration // time since the last acknowledgement, in whole seconds
+	state  string        // "online" once the whole data set has been sent
+	offset int64         // acknowledged offset; 0 until the first acknowledgement on this connection
+	lag    time.Duration // time since the master last heard from it, in whole seconds
+
+	// Set by markLoading.
+	loading      bool
+	unackedSince time.Time // when it was first seen online without an acknowledgement
 }
 
 // parseConnectedReplicas returns the replicas in a master's INFO replication, whose lines look like
@@ -134,7 +140,8 @@ func parseConnectedReplicas(info map[string]string) (all []connectedReplica) {
 	return all
 }
 
-// isAttached reports whether the replica is online and has acknowledged within maxLag.
+// isAttached reports whether the replica is online and the master has heard from it within maxLag.
+// That includes a replica that is loading.
 func (r connectedReplica) isAttached(maxLag time.Duration) bool {
 	return r.state == "online" && r.lag <= maxLag
 }
@@ -142,6 +149,48 @@ func (r connectedReplica) isAttached(maxLag time.Duration) bool {
 func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
 	for _, r := range all {
 		if r.isAttached(maxLag) {
+			n++
+		}
+	}
+	return n
+}
+
+// maxFirstAckDelay is how long a replica that has its data may take to send its first
+// acknowledgement. It sends one every second.
+const maxFirstAckDelay = 1500 * time.Millisecond
+
+// markLoading finds the replicas in p that are flushing or loading. previous is the preceding probe
+// of the same process, if there is one.
+//
+// A master lists such a replica as online with a low lag, because it keeps sending newlines. Only its
+// offset of 0 shows that it has acknowledged nothing. After a partial resynchronization the offset is
+// briefly 0 too, so either a full copy must have been seen, or the offset must stay 0.
+func (p *probeResult) markLoading(previous probeResult) {
+	for i := range p.replicas {
+		r := &p.replicas[i]
+		if r.state != "online" || r.offset != 0 || p.offset == 0 {
+			continue
+		}
+		r.unackedSince = p.finishedAt
+		if before, found := previous.findReplica(r.addr); found {
+			r.unackedSince = cmp.Or(before.unackedSince, r.unackedSince)
+			r.loading = before.loading || before.state != "online" || p.startedAt.Sub(r.unackedSince) > maxFirstAckDelay
+		}
+	}
+}
+
+// findReplica returns the connected replica that announces itself as addr.
+func (p *probeResult) findReplica(addr string) (r connectedReplica, found bool) {
+	if i := slices.IndexFunc(p.replicas, func(c connectedReplica) bool { return c.addr == addr }); i >= 0 {
+		return p.replicas[i], true
+	}
+	return r, false
+}
+
+// countLoading returns how many of the attached replicas are loading.
+func countLoading(all []connectedReplica) (n int) {
+	for _, r := range all {
+		if r.loading && r.isAttached(maxAttachedLag) {
 			n++
 		}
 	}
@@ -178,9 +227,11 @@ func (m *stateMachine) currentReplicas() []Replica {
 	}
 	for i := range all {
 		r := &all[i]
-		at := slices.IndexFunc(m.verified.replicas, func(c connectedReplica) bool { return c.addr == r.announced })
-		if r.LinkUp = at >= 0 && m.verified.replicas[at].isAttached(maxAttachedLag); at >= 0 {
-			r.Offset, r.Sync = max(r.Offset, m.verified.replicas[at].offset), m.verified.replicas[at].state
+		c, connected := m.verified.findReplica(r.announced)
+		attached := c.isAttached(maxAttachedLag)
+		r.LinkUp, r.Loading = attached && !c.loading, attached && c.loading
+		if connected {
+			r.Offset, r.Sync = max(r.Offset, c.offset), c.state
 		}
 		r.Lag = max(m.verified.offset-r.Offset, 0)
 		r.Behind = m.timeBehind(r.Offset).Seconds()

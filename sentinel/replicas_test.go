@@ -115,3 +115,30 @@ func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 		}
 	}
 }
+
+// Each case lists what the master reports about a replica in consecutive probes, a second apart.
+func TestLoadingIsDerivedFromConsecutiveProbes(t *testing.T) {
+	copying, unacked, acked := connectedReplica{state: "send_bulk"}, connectedReplica{state: "online"}, connectedReplica{state: "online", offset: 7}
+	for name, c := range map[string]struct {
+		masterOffset int64
+		reported     []connectedReplica
+		want         []bool
+	}{
+		"full copy":              {9, []connectedReplica{copying, unacked, unacked, acked}, []bool{false, true, true, false}},
+		"copy sent between two":  {9, []connectedReplica{acked, unacked, unacked, unacked, acked}, []bool{false, false, false, true, false}},
+		"partial resync":         {9, []connectedReplica{acked, unacked, unacked, acked, unacked}, make([]bool, 5)},
+		"nothing to acknowledge": {0, []connectedReplica{copying, unacked, unacked, unacked}, make([]bool, 4)},
+	} {
+		var previous probeResult
+		var got []bool
+		for i, r := range c.reported {
+			at := time.Unix(int64(1000+i), 0)
+			p := probeResult{startedAt: at, finishedAt: at, offset: c.masterOffset, replicas: []connectedReplica{r}}
+			p.markLoading(previous)
+			previous, got = p, append(got, countLoading(p.replicas) == 1)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: loading = %v, want %v", name, got, c.want)
+		}
+	}
+}

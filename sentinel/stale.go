@@ -31,10 +31,10 @@ func (s Stale) Mask(replicas []Replica) []Replica {
 		staleInfo := s.List || r.isDown() || hasFlag(r.Flags, "disconnected")
 		fromMaster := r.Lag >= 0
 		if s.Links || staleInfo && !fromMaster {
-			r.LinkUnknown, r.LinkUp, r.Sync = true, false, ""
+			r.LinkUnknown, r.LinkUp, r.Loading, r.Sync = true, false, false, ""
 		}
 		// The offset of a replica that is not connected comes from that INFO, if it named a master.
-		if r.LinkUnknown || !r.LinkUp && r.Sync == "" && (staleInfo || r.Master == "" || r.Role == "master") {
+		if r.LinkUnknown || r.Loading || !r.LinkUp && r.Sync == "" && (staleInfo || r.Master == "" || r.Role == "master") {
 			r.Lag, r.Behind = -1, 0
 		}
 		if staleInfo {

@@ -144,7 +144,7 @@ type MasterStats struct {
 	NeededSentinels  int           // votes needed to elect a failover leader
 	CutOff           string        // why the master is fenced as the possible minority side of a partition, or ""
 	Replicas         []Replica
-	AttachedReplicas int    // as reported by the master
+	AttachedReplicas int    // as reported by the master, without those that are loading
 	Candidate        string // the replica selected by the current failover
 
 	Silent    bool      // the last probe of the master got no reply
@@ -225,7 +225,7 @@ func (m *stateMachine) stats() *MasterStats {
 		DownAfter:      m.downAfter(),
 		KnownSentinels: t.known, SightedSentinels: len(t.reachable), NeededSentinels: t.quorum,
 		CutOff:           m.partitionReason(t),
-		AttachedReplicas: m.replicas.attached,
+		AttachedReplicas: m.replicas.attached - m.replicas.loading,
 		LastProbe:        m.probes[m.addr].reason,
 		Reached:          m.lastReplyAt,
 		Suspected:        m.suspectedAt,
