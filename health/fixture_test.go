@@ -56,6 +56,7 @@ func healthyFixture() *fixture {
 			Selected: began.Add(78 * time.Millisecond), Promoted: began.Add(132 * time.Millisecond),
 			Switched: began.Add(1090 * time.Millisecond), Served: began.Add(1100 * time.Millisecond),
 		}},
+		Request: sentinel.FailoverRequest{Cause: "the master " + oldMaster + " refuses connections", Sentinel: "10.0.1.1:26379", At: began}, Requests: 1,
 		Views: 9, Moves: 1, Probes: map[string]uint64{"master": 3600, "silent": 0},
 		Events: map[string]uint64{"+switch-master": 3}, Disbelieved: map[string]uint64{"older epoch": 1},
 	}}

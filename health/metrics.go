@@ -288,6 +288,7 @@ func (out metricSink) master(m sentinel.MasterStats) {
 func (out metricSink) failovers(m sentinel.MasterStats) {
 	labels := []string{"master", m.View.Name}
 	out.counter("failovers_total", "Failovers in which another node became the master.", m.Moves, labels...)
+	out.counter("failover_requests_total", "Failovers that holdfast has asked a Sentinel for (failover.on_crash: request). Switchovers do not count.", m.Requests, labels...)
 	out.histogram("failover_seconds", "Seconds without an available master, per failover.", m.Moving, labels...)
 	out.counter("master_interruptions_total", "Interruptions: periods without an available master that ended with the same node as master.", m.Interruptions, labels...)
 	out.counter("master_restarts_total", "Restarts of the master without a failover.", m.Reboots, labels...)

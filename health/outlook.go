@@ -3,29 +3,35 @@ package health
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast/sentinel"
 )
 
-// outlook says what the Sentinels will do about a master that does not reply, and when. For one
-// that replies, it only warns of missing Sentinels. maxWait is how long commands are held, in seconds.
+// outlook says what holdfast and the Sentinels will do about a master that does not reply or needs a
+// failover, and when. Otherwise it only warns of missing Sentinels. maxWait is how long commands are
+// held, in seconds.
 func outlook(now time.Time, m sentinel.MasterStats, maxWait float64) string {
+	text := describeCurrentRequest(now, m)
 	switch {
 	case m.Silent:
+		text = strings.TrimSpace(text + " " + sentinelOutlook(now, m, text != ""))
+	case text != "":
 	case m.View.Serving() && m.SightedSentinels < m.NeededSentinels:
 		return "holdfast keeps serving the last master that the Sentinels named. " + describeMissingSentinels(m)
 	default:
 		return ""
 	}
-	text := sentinelOutlook(now, m)
 	if !m.View.Serving() && maxWait > 0 {
 		text += fmt.Sprintf(" A command waits up to %v for a master (max_wait), then gets an error.", time.Duration(maxWait*float64(time.Second)))
 	}
 	return text
 }
 
-func sentinelOutlook(now time.Time, m sentinel.MasterStats) string {
+// sentinelOutlook is the Sentinels' part of outlook. If requesting is set, a request may end their
+// wait early.
+func sentinelOutlook(now time.Time, m sentinel.MasterStats, requesting bool) string {
 	d := m.Detection
 	switch {
 	case m.Candidate != "":
@@ -39,8 +45,12 @@ func sentinelOutlook(now time.Time, m sentinel.MasterStats) string {
 		return "The Sentinels consider the master down. Next " + afterDetection(m)
 	case !d.DownAt.IsZero():
 		wait := max(d.DownAt.Sub(now).Round(time.Second), time.Second)
-		return fmt.Sprintf("The Sentinels will wait about %v more before they consider the master down (down-after-milliseconds %d). Then %s",
-			wait, d.DownAfter.Milliseconds(), afterDetection(m))
+		subject := "The Sentinels will"
+		if requesting {
+			subject = "On their own, the Sentinels would"
+		}
+		return fmt.Sprintf("%s wait about %v more before they consider the master down (down-after-milliseconds %d). Then %s",
+			subject, wait, d.DownAfter.Milliseconds(), afterDetection(m))
 	case d.Hearing > 0:
 		return fmt.Sprintf("The master still replies to %d of %s, so no failover is expected. Check the network between holdfast and the master.",
 			d.Hearing, plural(m.KnownSentinels, "Sentinel"))

@@ -36,6 +36,31 @@ func TestOutlookSaysWhatTheSentinelsWillDo(t *testing.T) {
 	}
 }
 
+func TestOutlookSaysWhatHoldfastRequests(t *testing.T) {
+	const cause = "the master is gone"
+	sent := func(ago time.Duration) sentinel.FailoverRequest {
+		return sentinel.FailoverRequest{Cause: cause, Sentinel: "s:1", At: noon.Add(-ago)}
+	}
+	waiting := sentinel.FailoverRequest{Cause: cause, Waiting: "the offsets differ"}
+	for _, c := range []struct {
+		request sentinel.FailoverRequest
+		silent  bool
+		want    string
+	}{
+		{waiting, true, "A failover is needed, because the master is gone. holdfast has not requested one yet, because the offsets differ. On their own, the Sentinels would wait about 13s"},
+		{waiting, false, "A failover is needed, because the master is gone. holdfast has not requested one yet, because the offsets differ. A command waits"},
+		{sent(time.Second), true, "holdfast asked Sentinel s:1 for a failover 1.0s ago, because the master is gone. On their own"},
+		{sent(time.Hour), true, "The Sentinels will wait"}, // from an earlier outage
+	} {
+		m := healthyFixture().master()
+		m.Request, m.Silent, m.View.State, m.Unserved = c.request, c.silent, sentinel.Doubt, noon.Add(-2*time.Second)
+		m.Detection.DownAt = noon.Add(13 * time.Second)
+		if got := outlook(noon, *m, 30); !strings.HasPrefix(got, c.want) {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
 // An earlier release reports the links that it saw before the master died.
 func TestTextDoubtsLinksFromEarlierRelease(t *testing.T) {
 	st := statusAtNoon(healthyFixture())

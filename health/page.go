@@ -21,8 +21,9 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
 	"formatClients": formatClients, "formatListener": formatListener, "plural": plural[int], "formatReadCount": Master.formatReadCount,
 	"replicaClass": replicaClass, "staleReplicasNote": Master.staleReplicasNote, "formatSilence": formatSilence,
-	"formatCommands": func(n uint64) string { return plural(n, "command") },
-	"formatAmount":   formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
+	"formatLastRequest": formatLastRequest,
+	"formatCommands":    func(n uint64) string { return plural(n, "command") },
+	"formatAmount":      formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
 	"latestFirst": func(f []Failover) []Failover {

@@ -66,8 +66,11 @@ type Master struct {
 	Silent    bool           `json:"silent"`              // true if the node did not reply to the last role probe
 	LastReply time.Time      `json:"last_reply,omitzero"` // when the node last replied to a role probe
 	DownAt    time.Time      `json:"down_at,omitzero"`    // while it is silent, when a quorum of Sentinels is expected to consider it down
-	Outlook   string         `json:"outlook,omitempty"`   // while it is silent or too few Sentinels reply, what the Sentinels will do and when, as text
+	Outlook   string         `json:"outlook,omitempty"`   // while it is silent, a failover is requested or too few Sentinels reply, what holdfast and the Sentinels will do and when, as text
 	Stale     sentinel.Stale `json:"stale"`               // observations that are out of date because their source does not reply
+
+	Request  sentinel.FailoverRequest `json:"failover_request,omitzero"` // with failover.on_crash: request, the failover that holdfast is waiting to request, or else the last one it requested
+	Requests uint64                   `json:"failover_requests"`         // failovers that holdfast has requested
 
 	Latency Latency           `json:"latency"`
 	Traffic proxy.MasterStats `json:"traffic"`
@@ -163,6 +166,7 @@ func masterStatus(now time.Time, stats sentinel.Stats, proxyStats proxy.MasterSt
 	m.DownAt, m.Outlook = s.Detection.DownAt, outlook(now, s, proxyStats.MaxWait)
 	m.Sentinels = SentinelCounts{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
 	m.Attached, m.Restarts, m.Losses = s.AttachedReplicas, s.Reboots, s.Losses
+	m.Request, m.Requests = s.Request, s.Requests
 	m.Replicas = nonNil(truncateReplicas(s.Replicas))
 	for _, f := range s.Failovers {
 		m.Failovers = append(m.Failovers, failoverStatus(f, proxyStats.Carried))

@@ -73,6 +73,9 @@ func (st *Status) WriteText(w io.Writer) error {
 	}
 	for _, m := range st.Masters {
 		m.writeFailovers(printf)
+		if request := formatLastRequest(st.Now, m); request != "" {
+			printf("\n%s: %s", m.Name, request)
+		}
 	}
 	return out.Flush()
 }

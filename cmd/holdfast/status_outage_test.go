@@ -71,3 +71,21 @@ func TestStatusShowsStaleObservationsAsUnknown(t *testing.T) {
 		})
 	}
 }
+
+func TestStatusShowsRequestedFailover(t *testing.T) {
+	c := startCluster(t, redistest.Options{Replicas: 1, DownAfter: 599 * time.Second})
+	p := startProcess(t, c, "failover: {on_crash: request}")
+	p.awaitOutputs(t, []string{`  linked  `, `^holdfast_failover_requests_total.* 0$`}, []string{`"failover_request"`})
+	if err := c.Nodes[1].Freeze(); err != nil {
+		t.Fatal(err)
+	}
+	c.Nodes[0].Kill()
+	waiting := []string{`^  mymaster: holdfast has not requested one yet, because .*` + c.Nodes[1].Addr, `"outlook">A failover is needed, because .*refuses connections`,
+		`"waiting": "`, `On their own, the Sentinels would wait`}
+	p.awaitOutputs(t, waiting, []string{`The Sentinels will wait`})
+	if err := c.Nodes[1].Thaw(); err != nil {
+		t.Fatal(err)
+	}
+	requested := `mymaster: holdfast has requested 1 failover, most recently from Sentinel ` + c.Sentinels[0].Addr
+	p.awaitOutputs(t, []string{`^` + requested, `"dim">` + requested, `"failover_requests": 1`, `^holdfast_failover_requests_total.* 1$`}, waiting)
+}
