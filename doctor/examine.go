@@ -29,7 +29,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	}
 	checkAnnouncedHosts(l, cfg)
 	failover := cfg.Failover
-	failover.DemoteOldMaster = false
+	failover.DemoteOldMaster, failover.OnCrash = false, config.OnCrashWait
 	group := sentinel.New(cfg.Sentinel, failover, cfg.Masters(), cfg.Redis.TLS, zerolog.Nop())
 	for _, listener := range cfg.Listeners {
 		if !l.has("listener-unbound", listener.Address) { // do not register an address that is in use as holdfast's own: the Redis node itself may be listening there
@@ -65,10 +65,14 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	announcedCfg.Sentinel.TLS = group.Sentinels().TLS // accepts the names that discovered Sentinels announce
 	for _, m := range s.Sentinel.Masters {
 		checkSentinelCommands(ctx, l, &announcedCfg, s.Sentinel, m.View.Name)
+		s.checkDetectionTime(l, m)
 	}
 	for _, n := range s.Nodes {
 		poller.checkNodeACL(ctx, l, n)
 		poller.checkBypass(ctx, l, cfg, n)
+		if s.requestsFailovers() {
+			poller.checkLeaseRights(ctx, l, n)
+		}
 	}
 	// The remedies for a Sentinel do not apply to an endpoint.
 	others := slices.DeleteFunc(s.Troubles(), func(t Trouble) bool { return l.has("sentinel-is-holdfast", t.About) })
@@ -132,7 +136,7 @@ func discoveryDone(s sentinel.Stats) bool {
 }
 
 // checkSentinelCommands checks that each Sentinel is a real one, and allows holdfast's user to run
-// a switchover.
+// a switchover and, if configured, to request a failover.
 func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Config, stats sentinel.Stats, master string) {
 	sentinels := node.Servers{TLS: cfg.Sentinel.TLS, Key: "sentinel.tls", Dial: new(net.Dialer).DialContext}
 	for _, s := range stats.Sentinels {
@@ -140,6 +144,9 @@ func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Conf
 			continue
 		}
 		err := sentinels.WithConn(ctx, s.Address, cfg.Sentinel.Login, time.Duration(cfg.Sentinel.Timeout), func(c *node.Conn) error {
+			if cfg.Failover.OnCrash == config.OnCrashRequest {
+				checkFailoverRight(l, cfg.Sentinel, c, master, s.Address)
+			}
 			_, err := c.Do("SENTINEL", "CKQUORUM", master)
 			return err
 		})

@@ -441,16 +441,11 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 			}
 			l.add("node-unreachable", name, n.Address, "holdfast cannot query replica %s of %s (%s), and the Sentinels have not reported it as down, so clients would not be served after a failover to it%s",
 				n.Address, name, n.Fault, advice)
-		case isMaster && n.Settings["appendonly"] == "no" && n.Settings["save"] == "":
-			s.suggestAppendOnly(l.add("restart-empties", name, n.Address, "master %s: %s has no persistence, so if it restarts before the Sentinels notice, it and its replicas lose all data; "+appendOnlyRemedy, name, n.Address), m, n)
-		case isMaster && n.Settings["appendonly"] == "no":
-			s.suggestAppendOnly(l.add("restart-loses", name, n.Address, "master %s: %s saves only snapshots, so if it crashes and restarts before the Sentinels notice, it and its replicas lose all writes since the last snapshot, "+
-				"even with acknowledge; "+appendOnlyRemedy, name, n.Address), m, n)
+		case isMaster:
+			s.checkRestart(l, m, n)
 		}
 	}
 }
-
-const appendOnlyRemedy = "turn on appendonly while it runs and save the setting once the file is written, or delay restarts by more than down-after-milliseconds"
 
 // sentinelsReach reports whether the Sentinels, as far as they know now, reach the replica at addr.
 func (s Snapshot) sentinelsReach(m sentinel.MasterStats, addr string) bool {

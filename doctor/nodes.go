@@ -56,7 +56,7 @@ var promotionCommands = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 // polledSettings are read with CONFIG GET. They determine what survives a restart, how the node
 // logs in to its master, when it would refuse writes or clients as a master, what only local
 // clients may do, and what clients would notice after a failover.
-var polledSettings = slices.Concat([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings, comparedSettings())
+var polledSettings = slices.Concat([]string{"save", "appendonly", "masteruser", "masterauth", "min-replicas-to-write", "maxclients", "databases", "replica-read-only", "protected-mode"}, localSettings, syncDelaySettings, comparedSettings())
 
 // NodePoller polls all Redis nodes, one at a time. It is safe for concurrent use.
 type NodePoller struct {

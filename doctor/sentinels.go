@@ -296,8 +296,12 @@ func (s Snapshot) checkMaxWait(l *troubleList, m sentinel.MasterStats, traffic p
 	if wait == 0 || len(reports) == 0 || downAfter+crashFailoverDuration <= wait {
 		return // a wait of 0 means that holding is deliberately disabled
 	}
-	trouble := l.add("hold-short", traffic.Name, "", "master %s: the Sentinels need %v to detect a crash (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
-		"before the failover ends; raise hold.max_wait to %v", traffic.Name, downAfter, wait, downAfter+15*time.Second)
+	failure := "a crash"
+	if s.requestsFailovers() {
+		failure = "a frozen master or a dead machine" // for which holdfast requests no failover
+	}
+	trouble := l.add("hold-short", traffic.Name, "", "master %s: the Sentinels need %v to detect %s (down-after-milliseconds) and commands wait only %v for a new master, so clients get errors "+
+		"before the failover ends; raise hold.max_wait to %v", traffic.Name, downAfter, failure, wait, downAfter+15*time.Second)
 	if suggestedDownAfter+crashFailoverDuration <= wait && s.isStable(m) { // during an outage, a lower value could make all replicas ineligible
 		trouble.addText(", or lower down-after-milliseconds on each Sentinel")
 		s.suggestSentinelSetting(trouble, m, "down-after-milliseconds", int(suggestedDownAfter.Milliseconds()))

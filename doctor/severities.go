@@ -31,6 +31,8 @@ var severities = map[ID]Severity{
 	"promotion-forbidden":  Warning,
 	"master-stuck":         Critical,
 	"failover-abandoned":   Warning,
+	"detection-slow":       Info,
+	"request-forbidden":    Warning,
 	"hold-short":           Warning,
 	"replicas-unserved":    Critical,
 	"replica-down":         Warning,

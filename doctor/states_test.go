@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/config"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -127,6 +128,9 @@ func TestTroublesFitTheState(t *testing.T) {
 	replacesData := func(flags, sync string) change {
 		return changeReplica(0, func(r *sentinel.Replica) { r.Flags, r.LinkUp, r.Sync, r.Loading = flags, false, sync, sync == "online" })
 	}
+	requests := func(s *Snapshot, _ *sentinel.MasterStats) {
+		s.Config = &config.Config{Failover: config.Failover{OnCrash: config.OnCrashRequest}}
+	}
 	timesOut := polled(Node{Address: "b:1", Fault: "i/o timeout"})
 	for name, c := range map[string]struct {
 		changes       []change
@@ -155,6 +159,7 @@ func TestTroublesFitTheState(t *testing.T) {
 		"down-after":                   {[]change{holdShort(10)}, "-h s2 -p 1 SENTINEL SET m down-after-milliseconds 5000", ""},
 		"down-after would not help":    {[]change{holdShort(2)}, "[hold-short]", "SENTINEL SET"},
 		"down-after, master dead":      {[]change{holdShort(10), masterDies}, "[hold-short]", "SENTINEL SET"},
+		"down-after with requests":     {[]change{holdShort(10), requests}, "to detect a frozen master", "detect a crash"},
 		"min-replicas":                 {[]change{minReplicas}, "min-replicas-to-write 1", ""},
 		"min-replicas, replica dead":   {[]change{minReplicas, replicaDies(0)}, "bring back", "CONFIG SET"},
 		"appendonly, disk full":        {[]change{polled(Node{Address: "a:1", Settings: noAOF, Unsaved: true})}, "[restart-empties]", "CONFIG SET"},

@@ -25,6 +25,9 @@ func TestDoctorPredictsFailedFailover(t *testing.T) {
 		if _, err := s.Do(t.Context(), "SENTINEL", "DEBUG", "info-period", "200"); err != nil {
 			t.Fatal(err)
 		}
+		if _, err := s.Do(t.Context(), "SENTINEL", "SET", "mymaster", "down-after-milliseconds", "9000"); err != nil { // see detection-slow
+			t.Fatal(err)
+		}
 	}
 	line := env.log.await(t, "promotion-impossible")
 	if !strings.Contains(line, "all replicas have replica-priority 0") {
