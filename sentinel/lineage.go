@@ -85,7 +85,7 @@ type Lineage struct {
 	Refused  bool       `json:"Refused"`  // the master is not served because of Broken
 
 	// After a restart that lost data, with failover.on_crash: request.
-	Ahead []string `json:"Ahead,omitempty"` // replicas that still have the data; the master is not served while there are any
+	Ahead []string `json:"Ahead,omitempty"` // replicas that still have the data, or may; the master is not served while there are any
 	Loss  string   `json:"Loss,omitempty"`  // becomes Broken once there are none
 
 	Restarts  uint64 `json:"Restarts"`

@@ -177,10 +177,10 @@ func (m *stateMachine) checkReplicasAhead(p probeResult) {
 	l := &m.lineage
 	var ahead []string
 	for _, r := range p.restart.replicas {
-		// A replica that does not reply counts until the Sentinels consider it down.
+		// A replica that is loading or does not reply may have the data, until the Sentinels consider it down.
 		listed, ok := m.replicaSource().replica(r.addr)
-		silent := r.history.id == "" && slices.Contains(l.Ahead, r.addr) && ok && !listed.isDown()
-		if m.opts.requestFailover && (silent || r.isAhead(l.Accepted, p.history)) {
+		unknown := r.keys < 0 && ok && !listed.isDown()
+		if m.opts.requestFailover && (unknown || r.isAhead(l.Accepted, p.history)) {
 			ahead = append(ahead, r.addr)
 		}
 	}

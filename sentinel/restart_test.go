@@ -73,3 +73,35 @@ func TestRestartAtAnotherAddressIsNotAFailover(t *testing.T) {
 		t.Errorf("the restart was mistaken for a failover: %v", m.logQueue)
 	}
 }
+
+func TestRestartedMasterIsHeldWhileReplicaMayHaveMoreData(t *testing.T) {
+	oldData, copied := replicaData{addr: "r", history: replHistory{id: "old"}, offset: 150, keys: 10}, replicaData{addr: "r", history: replHistory{id: "new"}}
+	for name, c := range map[string]struct {
+		replica replicaData
+		flags   string
+		held    bool
+	}{
+		"has the data":       {oldData, "slave", true},
+		"is loading":         {replicaData{addr: "r", history: replHistory{id: "other"}, keys: -1}, "slave", true},
+		"does not reply":     {replicaData{addr: "r", keys: -1}, "slave", true},
+		"is down":            {replicaData{addr: "r", keys: -1}, "s_down,slave", false},
+		"has copied already": {copied, "slave", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newStateMachine("mymaster", options{requestFailover: true}, time.Unix(1e9, 0))
+			m.addr = "a"
+			m.sentinels["s"] = &sentinelState{report: report{via: "s", addr: "a", replicas: []Replica{{Address: "r", Flags: c.flags}}}}
+			m.checkLineage(probeResult{addr: "a", runID: "1", offset: 100, keys: 10, history: replHistory{id: "old"}})
+			restarted := probeResult{addr: "a", runID: "2", history: replHistory{id: "new", usesSnapshots: true}, restart: restartInfo{replicas: []replicaData{c.replica}}}
+			m.checkLineage(restarted)
+			if held := m.lineageRefusal() != ""; held != c.held || held == (m.lineage.Losses == 1) {
+				t.Errorf("refusal %q and %d losses, want held = %v", m.lineageRefusal(), m.lineage.Losses, c.held)
+			}
+			restarted.restart.replicas = []replicaData{copied}
+			m.checkLineage(restarted)
+			if m.lineageRefusal() != "" || m.lineage.Losses != 1 {
+				t.Errorf("after the copy: refusal %q and %d losses, want a served master and one loss", m.lineageRefusal(), m.lineage.Losses)
+			}
+		})
+	}
+}
