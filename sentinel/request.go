@@ -126,7 +126,7 @@ func (r *requester) request(ctx context.Context, f failure) error {
 // check queries the nodes and the Sentinels, and decides whether a failover is safe now.
 func (r *requester) check(ctx context.Context, f failure) (requestPlan, error) {
 	state := clusterState{nodes: r.probeNodes(ctx, f)}
-	state.sentinels = r.pollSentinels(ctx) // last, to see a failover that has just begun
+	state.sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
 	state.now = time.Now()
 	return f.plan(state)
 }
@@ -151,28 +151,6 @@ func (r *requester) probeNodes(ctx context.Context, f failure) map[string]probeR
 		nodes[result.addr] = result
 	}
 	return nodes
-}
-
-// pollSentinels polls all Sentinels, and returns a tally in which only those that replied are
-// reachable.
-func (r *requester) pollSentinels(ctx context.Context) sentinelTally {
-	startedAt := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
-	r.g.pollNow()
-	for {
-		all := r.t.snapshot.Load().sentinels
-		fresh := all
-		fresh.reachable = nil
-		for _, report := range all.reachable {
-			if !report.startedAt.Before(startedAt) {
-				fresh.reachable = append(fresh.reachable, report)
-			}
-		}
-		if len(fresh.reachable) >= all.responsive || !sleep(ctx, time.Millisecond, nil) {
-			return fresh
-		}
-	}
 }
 
 // takeLease takes the lease on a replica. Closing the connection releases it.

@@ -46,10 +46,10 @@ func (m *stateMachine) failure() failure {
 		f.data = m.lineage.Accepted
 	}
 	switch p := m.probes[m.addr]; {
-	case m.outdatedReason() != "":
-		f.kind, f.cause, f.restarted = masterOutdated, m.outdatedReason(), m.lineage.Last.history()
 	case p.connRefused:
 		f.kind, f.cause = masterCrashed, fmt.Sprintf("the master %s refuses connections", m.addr)
+	case m.outdatedReason() != "":
+		f.kind, f.cause, f.restarted = masterOutdated, m.outdatedReason(), m.lineage.Last.history()
 	case p.status == statusReplica && p.startedAt.Sub(m.view.Since) >= minDemotedTime:
 		f.kind, f.cause = masterDemoted, "the master "+p.reason
 	default:

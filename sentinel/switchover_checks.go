@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +17,7 @@ import (
 type replicationState struct {
 	addr, role, runID string
 	announced         string // host:port as the Sentinels announce it; set for candidates
-	streamID          string // master_replid
+	masterAddr        string // for a replica, the host:port of its master
 	fullSyncs         int    // full copies that it has been asked for
 	offset            int64
 	linkUp            bool
@@ -37,7 +38,7 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up", version: node.ParseVersion(info)}
-	state.streamID = info["master_replid"]
+	state.masterAddr = net.JoinHostPort(info["master_host"], info["master_port"])
 	state.fullSyncs, _ = strconv.Atoi(info["sync_full"])
 	offset := info["master_repl_offset"]
 	if state.role != "master" {
@@ -173,8 +174,8 @@ func (s *switchover) awaitReplicasConnected(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
 	defer cancel()
 	isReconnecting := func(r Replica) bool { return hasFlag(r.Flags, "disconnected") && !r.isDown() }
-	for slices.ContainsFunc(s.oldView.Replicas(), isReconnecting) {
-		s.g.pollNow()
+	// The last poll may predate the end of the previous switchover, which closed Sentinel's connections.
+	for slices.ContainsFunc(s.t.pollSentinels(ctx).reachable, func(r report) bool { return slices.ContainsFunc(r.replicas, isReconnecting) }) {
 		if !sleep(ctx, retryInterval, nil) {
 			return
 		}

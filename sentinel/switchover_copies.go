@@ -39,11 +39,10 @@ func (s *switchover) reportCopies(ctx context.Context) {
 	s.progressf("%d of %s following %s; full copies so far: %d", following, plural(len(nodes)-1, "replica"), master, copies)
 }
 
-// countFollowers returns how many nodes have loaded the data of master and receive its stream.
+// countFollowers returns how many nodes have loaded the data of master and replicate directly from it.
 func (s *switchover) countFollowers(ctx context.Context, master string, nodes []replicationState) (n int) {
-	current, _ := s.p.queryReplication(ctx, master)
 	for _, node := range nodes {
-		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.linkUp && now.streamID == current.streamID {
+		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.linkUp && s.g.resolver.resolveCachedAddr(now.masterAddr) == master {
 			n++
 		}
 	}

@@ -59,3 +59,25 @@ func (v *View) Verify(ctx context.Context, limit time.Duration) error {
 		}
 	}
 }
+
+// pollSentinels polls all Sentinels, and returns a tally in which only those that replied are
+// reachable.
+func (t *Tracker) pollSentinels(ctx context.Context) sentinelTally {
+	startedAt := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, t.machine.opts.timeout)
+	defer cancel()
+	t.poll()
+	for {
+		all := t.snapshot.Load().sentinels
+		fresh := all
+		fresh.reachable = nil
+		for _, report := range all.reachable {
+			if !report.startedAt.Before(startedAt) {
+				fresh.reachable = append(fresh.reachable, report)
+			}
+		}
+		if len(fresh.reachable) >= all.responsive || !sleep(ctx, time.Millisecond, nil) {
+			return fresh
+		}
+	}
+}
