@@ -173,7 +173,12 @@ const reconnectTimeout = 2 * time.Second
 func (s *switchover) awaitReplicasConnected(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
 	defer cancel()
-	isReconnecting := func(r Replica) bool { return hasFlag(r.Flags, "disconnected") && !r.isDown() }
+	isReconnecting := func(r Replica) bool {
+		if r.isDown() { // a short down-after-milliseconds ends before Sentinel reconnects
+			return slices.ContainsFunc(s.oldView.Replicas(), func(known Replica) bool { return known.Address == r.Address && known.LinkUp })
+		}
+		return hasFlag(r.Flags, "disconnected")
+	}
 	// The last poll may predate the end of the previous switchover, which closed Sentinel's connections.
 	for slices.ContainsFunc(s.t.pollSentinels(ctx).reachable, func(r report) bool { return slices.ContainsFunc(r.replicas, isReconnecting) }) {
 		if !sleep(ctx, retryInterval, nil) {
