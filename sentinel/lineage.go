@@ -85,7 +85,7 @@ type Lineage struct {
 	Refused  bool       `json:"Refused"`  // the master is not served because of Broken
 
 	// After a restart that lost data, with failover.on_crash: request.
-	Ahead []string `json:"Ahead,omitempty"` // replicas that still have the data, or may; the master is not served while there are any
+	Ahead []string `json:"Ahead,omitempty"` // describes the replicas that have the data, or may; the master is not served while there are any
 	Loss  string   `json:"Loss,omitempty"`  // becomes Broken once there are none
 
 	Restarts  uint64 `json:"Restarts"`
@@ -200,7 +200,10 @@ func (m *stateMachine) checkLineage(p probeResult) {
 		m.checkReplicasAhead(p)
 	}
 	l.Last = current
-	m.acceptLastSample()
+	// A master that restarts during a failover is not served, so its successor continues the old process.
+	if !isRestartOf(l.Accepted) || m.activeFence() == nil && !m.mayBeRequested() {
+		m.acceptLastSample()
+	}
 }
 
 // setBroken records why the master's data does not continue the earlier data. An empty reason means

@@ -157,7 +157,7 @@ func (r *requester) probeNodes(ctx context.Context, f failure) map[string]probeR
 func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, error) {
 	c, err := r.t.prober.nodes.Connect(ctx, addr, r.t.prober.login, checkTimeout)
 	if err != nil {
-		return nil, fmt.Errorf("cannot take the lease on %s: %w", addr, err)
+		return nil, fmt.Errorf("the lease on %s cannot be taken: %w", addr, err)
 	}
 	replies, err := c.Transact([]string{"PUBSUB", "NUMSUB", leaseChannel}, []string{"SUBSCRIBE", leaseChannel})
 	var count []node.Reply // the channel and its number of subscribers
@@ -166,7 +166,7 @@ func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, err
 	}
 	switch {
 	case err != nil:
-		err = fmt.Errorf("cannot take the lease on %s: %w", addr, err)
+		err = fmt.Errorf("the lease on %s cannot be taken: %w", addr, err)
 	case len(count) != 2 || string(count[1]) != ":0\r\n":
 		err = fmt.Errorf("another holdfast is about to request one: it is subscribed to %s on %s", leaseChannel, addr)
 	default:
@@ -180,7 +180,7 @@ func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, err
 func (r *requester) send(ctx context.Context, f failure, sentinel string, checkedAt time.Time) error {
 	c, err := r.g.sentinels.Connect(ctx, sentinel, r.g.conf.Login, queryTimeout)
 	if err != nil {
-		return fmt.Errorf("cannot connect to Sentinel %s: %w", sentinel, err)
+		return fmt.Errorf("the Sentinel at %s is unreachable: %w", sentinel, err)
 	}
 	defer c.Close()
 	if time.Since(checkedAt) > maxCheckAge || r.t.snapshot.Load().failure.failureID != f.failureID {

@@ -180,7 +180,7 @@ func checkListed(c clusterState, replicas []Replica) error {
 	}
 	for _, replica := range replicas {
 		if p := c.nodes[replica.Address]; !p.data.known {
-			return fmt.Errorf("cannot read the INFO of replica %s: %s", replica.Address, cmp.Or(p.reason, "it was not queried"))
+			return fmt.Errorf("the INFO of replica %s cannot be read: %s", replica.Address, cmp.Or(p.reason, "it was not queried"))
 		}
 	}
 	return nil

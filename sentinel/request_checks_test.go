@@ -88,7 +88,7 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		"down soon":                  {func() { last().pings.sinceOK = 29 * time.Second }, "starts a failover itself"},
 		"master is back":             {func() { c.nodes["m"] = probeResult{status: statusMaster} }, "no longer refuses"},
 		"firewall":                   {func() { node("b", func(p *probeResult) { p.data.linkDown = false }) }, "still has its link"},
-		"replica is silent":          {func() { c.nodes["b"] = probeResult{status: statusTimeout} }, "cannot read the INFO of replica b"},
+		"replica is silent":          {func() { c.nodes["b"] = probeResult{status: statusTimeout} }, "INFO of replica b cannot be read"},
 		"replica was promoted":       {func() { node("b", func(p *probeResult) { p.status, p.reason = statusMaster, "b is master" }) }, "b is master"},
 		"replica has other data":     {func() { node("b", wiped) }, "current data set"},
 		"all have other data":        {func() { node("a", wiped); node("b", wiped) }, "current data set"},

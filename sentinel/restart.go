@@ -22,17 +22,22 @@ type restartBaseline struct {
 	outdated bool // the master is not served while a replica has more data
 }
 
+// restartBaseline returns the baseline for a probe of addr.
+func (m *stateMachine) restartBaseline(addr string) restartBaseline {
+	last := m.lineage.Last
+	if addr != m.addr || !last.isFromNode(addr, m.announcedMaster()) {
+		return restartBaseline{}
+	}
+	replicas := m.currentReplicas()
+	if m.opts.requestFailover { // the others could copy the master while a query of a dead machine times out
+		replicas = slices.DeleteFunc(replicas, func(r Replica) bool { return r.isDown() && !slices.Contains(m.lineage.Accepted.Attached, r.announced) })
+	}
+	return restartBaseline{last.RunID, replicas, m.outdatedReason() != ""}
+}
+
 // needsReplicas reports whether the replicas must be queried after a probe of the master.
 func (b restartBaseline) needsReplicas(p probeResult) bool {
 	return b.runID != "" && p.runID != "" && (p.runID != b.runID || b.outdated)
-}
-
-// restartBaseline returns the baseline for a probe of addr.
-func (m *stateMachine) restartBaseline(addr string) restartBaseline {
-	if last := m.lineage.Last; addr == m.addr && last.isFromNode(addr, m.announcedMaster()) {
-		return restartBaseline{last.RunID, m.currentReplicas(), m.outdatedReason() != ""}
-	}
-	return restartBaseline{}
 }
 
 // restartInfo is the state of replication after the master has restarted.
@@ -177,11 +182,14 @@ func (m *stateMachine) checkReplicasAhead(p probeResult) {
 	l := &m.lineage
 	var ahead []string
 	for _, r := range p.restart.replicas {
-		// A replica that is loading or does not reply may have the data, until the Sentinels consider it down.
-		listed, ok := m.replicaSource().replica(r.addr)
-		unknown := r.keys < 0 && ok && !listed.isDown()
-		if m.opts.requestFailover && (unknown || r.isAhead(l.Accepted, p.history)) {
+		listed, isListed := m.replicaSource().replica(r.addr)
+		connected, _ := p.findReplica(r.announced)
+		switch {
+		case !m.opts.requestFailover:
+		case r.isAhead(l.Accepted, p.history):
 			ahead = append(ahead, r.addr)
+		case r.keys < 0 && isListed && !listed.isDown() && connected.state != "online": // it is loading, or does not reply
+			ahead = append(ahead, r.addr+" (which cannot be checked yet)")
 		}
 	}
 	l.Ahead = ahead

@@ -97,11 +97,34 @@ func TestRestartedMasterIsHeldWhileReplicaMayHaveMoreData(t *testing.T) {
 			if held := m.lineageRefusal() != ""; held != c.held || held == (m.lineage.Losses == 1) {
 				t.Errorf("refusal %q and %d losses, want held = %v", m.lineageRefusal(), m.lineage.Losses, c.held)
 			}
-			restarted.restart.replicas = []replicaData{copied}
+			if restarted.replicas = []connectedReplica{{state: "online"}}; c.replica.keys >= 0 { // an unreadable replica stays unreadable
+				restarted.restart.replicas = []replicaData{copied}
+			}
 			m.checkLineage(restarted)
 			if m.lineageRefusal() != "" || m.lineage.Losses != 1 {
 				t.Errorf("after the copy: refusal %q and %d losses, want a served master and one loss", m.lineageRefusal(), m.lineage.Losses)
 			}
 		})
+	}
+}
+
+// An append-only file gives the restarted master a replication id that the promoted replica never had.
+func TestRestartDuringFailoverDoesNotBreakLineage(t *testing.T) {
+	m := newStateMachine("mymaster", options{requestFailover: true, lineage: config.LineageRequire}, time.Unix(1e9, 0))
+	m.checkLineage(probeResult{addr: "a", runID: "1", offset: 100, keys: 10, history: replHistory{id: "old"}})
+	m.fences["leader"] = &fence{candidate: "b"}
+	m.checkLineage(probeResult{addr: "a", runID: "2", keys: 10, history: replHistory{id: "restarted"}})
+	m.checkLineage(probeResult{addr: "b", runID: "3", offset: 100, keys: 10, history: replHistory{id: "new", prevID: "old", prevOffset: 100}})
+	if m.lineage.Broken != "" {
+		t.Error(m.lineage.Broken)
+	}
+}
+
+func TestDeadReplicaIsNotQueriedBeforePause(t *testing.T) {
+	m := newStateMachine("mymaster", options{requestFailover: true}, time.Unix(1e9, 0))
+	m.addr, m.lineage.Last = "a", dataSample{Address: "a", RunID: "1"}
+	m.sentinels["s"] = &sentinelState{report: report{via: "s", addr: "a", replicas: []Replica{{Address: "dead", Flags: "s_down,slave"}, {Address: "up", Flags: "slave"}}}}
+	if got := m.restartBaseline("a").replicas; len(got) != 1 || got[0].Address != "up" {
+		t.Errorf("replicas to query = %+v, want only the one that is up", got)
 	}
 }

@@ -162,7 +162,7 @@ func (s *switchover) run(ctx context.Context) error {
 		return err
 	}
 	s.restoreSettings()
-	s.reportCopies(ctx)
+	s.reportCopies()
 	s.progressf("aborted transactions: %d", aborted)
 	return nil
 }
@@ -257,6 +257,8 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 	return nil
 }
 
+var errMasterTimeout = errors.New("timed out waiting for a new master")
+
 // awaitNewMaster waits until another master is served.
 func (s *switchover) awaitNewMaster(ctx context.Context, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
@@ -275,7 +277,7 @@ func (s *switchover) awaitNewMaster(ctx context.Context, deadline time.Time) err
 		select {
 		case <-v.Superseded():
 		case <-ctx.Done():
-			return fmt.Errorf("timed out waiting for a new master (%s); commands go to the old master again, unless a failover is in progress", v.Reason)
+			return fmt.Errorf("%w (%s); commands go to the old master again, unless a failover is in progress", errMasterTimeout, v.Reason)
 		}
 	}
 }

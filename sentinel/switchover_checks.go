@@ -20,6 +20,7 @@ type replicationState struct {
 	masterAddr        string // for a replica, the host:port of its master
 	fullSyncs         int    // full copies that it has been asked for
 	offset            int64
+	writable          bool // a replica with replica-read-only no
 	linkUp            bool
 	version           node.Version
 }
@@ -39,6 +40,7 @@ func (p prober) queryReplication(ctx context.Context, addr string) (replicationS
 	}
 	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up", version: node.ParseVersion(info)}
 	state.masterAddr = net.JoinHostPort(info["master_host"], info["master_port"])
+	state.writable = info["slave_read_only"] == "0"
 	state.fullSyncs, _ = strconv.Atoi(info["sync_full"])
 	offset := info["master_repl_offset"]
 	if state.role != "master" {

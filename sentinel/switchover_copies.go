@@ -11,8 +11,8 @@ const followTimeout = 5 * time.Second
 
 // reportCopies waits until each other node follows the new master or has begun a full copy, and
 // reports the numbers. It leaves out an old master that waits for Sentinel to demote it.
-func (s *switchover) reportCopies(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, followTimeout)
+func (s *switchover) reportCopies() {
+	ctx, cancel := context.WithTimeout(context.Background(), followTimeout)
 	defer cancel()
 	master := s.t.View().Master
 	nodes := slices.Concat([]replicationState{s.master}, s.candidates)

@@ -23,15 +23,32 @@ const minAnnouncementTimeout = 2 * time.Second
 
 // chooseDemotion decides whether the old master is demoted before the promotion.
 func (s *switchover) chooseDemotion(ctx context.Context) {
-	const consequence = "the old master will be demoted after the promotion, so the other nodes will probably need a full copy"
+	reason := s.lateDemotionReason(ctx)
+	s.LateDemotion = reason != ""
 	if s.LateDemotion {
-		s.progressf("%s (--late-demotion)", consequence)
-	} else if err := s.checkDemotionRights(ctx); err != nil {
-		s.LateDemotion = true
-		s.progressf("%s: holdfast's login may not run MULTI, REPLICAOF, CONFIG REWRITE or CLIENT KILL on %v", consequence, err)
-	} else {
-		s.progressf("the old master will be demoted before the promotion, to avoid full copies")
+		s.progressf("the old master will be demoted after the promotion, so the other nodes will probably need a full copy (%s)", reason)
+		return
 	}
+	s.progressf("the old master will be demoted before the promotion, to avoid full copies")
+}
+
+// lateDemotionReason returns why the old master must keep its role until after the promotion, or "".
+func (s *switchover) lateDemotionReason(ctx context.Context) string {
+	if s.LateDemotion {
+		return "--late-demotion"
+	}
+	if err := s.checkDemotionRights(ctx); node.Refused(err) {
+		return fmt.Sprintf("holdfast's login may not run MULTI, REPLICAOF, CONFIG REWRITE or CLIENT KILL on %v", err)
+	} else if err != nil {
+		return fmt.Sprintf("cannot check holdfast's rights on %v", err)
+	}
+	// A writable replica would accept its clients' writes, and without a full copy it would keep them.
+	// If the setting cannot be read, the replicas' INFO suggests it.
+	readOnly, err := s.configGet(ctx, s.oldView.Master, "replica-read-only")
+	if readOnly == "no" || err != nil && slices.ContainsFunc(s.candidates, func(r replicationState) bool { return r.writable }) {
+		return "with replica-read-only no, it would accept writes as a replica"
+	}
+	return ""
 }
 
 // checkDemotionRights queues the commands of a demotion in a transaction that it never executes.
@@ -86,6 +103,12 @@ func (s *switchover) failOverEarly(ctx context.Context) error {
 		return s.undoDemotion()
 	}
 	s.completeDemotion(announced)
+	if errors.Is(err, errMasterTimeout) { // the failover has succeeded after all
+		err = s.awaitNewMaster(context.Background(), time.Now().Add(queryTimeout))
+	}
+	if errors.Is(err, errMasterTimeout) {
+		return fmt.Errorf("the Sentinels have announced %s as the new master, but holdfast does not serve it", announced)
+	}
 	return err
 }
 
@@ -150,19 +173,40 @@ func (s *switchover) awaitAnnouncement(ctx context.Context, deadline time.Time) 
 		s.g.pollNow()
 		time.Sleep(20 * time.Millisecond)
 	}
-	// Ask directly, because the polls end when holdfast stops.
+	return s.queryAnnouncement()
+}
+
+// queryAnnouncement returns the new master that any Sentinel announces, or "". It asks them directly,
+// because the polls end when holdfast stops.
+func (s *switchover) queryAnnouncement() (announced string) {
+	var polled string // by a Sentinel that may no longer reply
+	votesForOld := 0
 	for _, stats := range s.sentinels() {
-		_ = s.g.sentinels.WithConn(context.Background(), stats.Address, s.g.conf.Login, queryTimeout, func(c *node.Conn) error {
-			reply, err := c.Do("SENTINEL", "GET-MASTER-ADDR-BY-NAME", s.Master)
-			if err != nil {
-				return err
+		for _, r := range stats.Masters {
+			if r.Name == s.Master && s.isListedReplica(r.Address) {
+				polled = r.Announced
 			}
-			addr, err := reply.Strings()
-			if err == nil && len(addr) == 2 && s.isListedReplica(s.g.resolver.resolveCached(addr[0], addr[1])) {
-				announced = net.JoinHostPort(addr[0], addr[1])
+		}
+		var addr []string
+		err := s.g.sentinels.WithConn(context.Background(), stats.Address, s.g.conf.Login, queryTimeout, func(c *node.Conn) error {
+			reply, err := c.Do("SENTINEL", "GET-MASTER-ADDR-BY-NAME", s.Master)
+			if err == nil {
+				addr, err = reply.Strings()
 			}
 			return err
 		})
+		if err != nil || len(addr) != 2 {
+			continue
+		}
+		if resolved := s.g.resolver.resolveCached(addr[0], addr[1]); s.isListedReplica(resolved) {
+			announced = net.JoinHostPort(addr[0], addr[1])
+		} else if resolved == s.oldView.Master {
+			votesForOld++
+		}
+	}
+	// holdfast serves a master that was announced, until a majority contradicts it.
+	if announced == "" && votesForOld < s.t.snapshot.Load().sentinels.majority() {
+		return polled
 	}
 	return announced
 }

@@ -146,7 +146,7 @@ func TestFailoverIsRequestedIfMasterIsDemoted(t *testing.T) {
 func TestMissingRightsForRequestAreLogged(t *testing.T) {
 	env := startEnvWithNodeArgs(t, onCrashRequest+"redis: {username: holdfast, password: secret}\n", "--user", "holdfast", "on", ">secret", "resetchannels", "+@all")
 	env.oldMaster.Kill()
-	env.log.await(t, "not requesting a failover yet", "cannot take the lease", "NOPERM")
+	env.log.await(t, "not requesting a failover yet", "cannot be taken", "NOPERM")
 	if found := env.log.matching("requested a failover"); len(found) > 0 {
 		t.Errorf("a request was sent without the lease: %s", found)
 	}

@@ -7,7 +7,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"time"
 
+	"holdfast/internal/redistest"
 	"holdfast/internal/respclient"
 )
 
@@ -135,5 +137,39 @@ func TestDemotionIsCompletedIfHoldfastStops(t *testing.T) {
 	<-done
 	if role, err := env.oldMaster.Role(t.Context()); role != "slave" || !strings.Contains(env.log.String(), "is now a replica of") {
 		t.Errorf("the old master has role %s, %v; output:\n%s", role, err, out)
+	}
+}
+
+func TestWritableOldMasterIsNotDemotedEarly(t *testing.T) {
+	env := startEnvWithNodeArgs(t, "", "--replica-read-only", "no")
+	if code, output := env.switchover(); code != exitOK || !strings.Contains(output, "replica-read-only no") || strings.Contains(output, "demoted: ") {
+		t.Errorf("exit code %d, want 0 and a late demotion", code)
+	}
+}
+
+// The only Sentinel dies after it has announced the new master, but before its failover has ended.
+func TestDemotionIsNotUndoneAfterAnnouncement(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts processes")
+	}
+	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 1, DownAfter: time.Minute})
+	p := startProcess(t, c, "")
+	p.awaitReadyz(t, 200, "ready")
+	out, done := newLogBuffer(), make(chan int, 1)
+	go func() { done <- run(t.Context(), []string{"switchover", "-a", p.health}, out, out) }()
+	out.await(t, "serving ", "epoch 1")
+	c.Sentinels[0].Kill()
+	code := <-done
+	if role, err := c.Nodes[0].Role(t.Context()); code != exitOK || role != "slave" {
+		t.Errorf("exit code %d, and the old master has role %s, %v; output:\n%s", code, role, err, out)
+	}
+}
+
+// Once the old master is demoted, the timeout no longer decides the result.
+func TestSwitchoverSucceedsIfFailoverOutlastsTimeout(t *testing.T) {
+	env := startEnvWithNodeArgs(t, "")
+	code, output := env.switchover("--timeout", "1s")
+	if strings.Contains(output, "demoted: ") && (code != exitOK || !strings.Contains(output, "is now a replica of")) {
+		t.Errorf("exit code %d, want 0 and a complete demotion", code)
 	}
 }
