@@ -12,11 +12,13 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"holdfast/internal/redistest"
@@ -25,7 +27,9 @@ import (
 
 // Config describes a run.
 type Config struct {
+	Variant
 	Fault        Fault
+	Slowdown     int    // divides the rate of every client; 0 means 1
 	Server       string // passed to redistest.Find
 	Endpoint     Endpoint
 	Clients      int           // minimum number of clients; 0 means DefaultClients
@@ -33,6 +37,17 @@ type Config struct {
 	ReplyTimeout time.Duration // wait for one reply; 0 means 40 s, longer than an endpoint may hold a command
 	Log          io.Writer     // receives the endpoint's output, then the timeline and the tail of each node's log; must be safe for concurrent use; nil discards
 }
+
+// Variant modifies a fault. The zero value changes nothing.
+type Variant struct {
+	Nodes        int    `json:"nodes,omitempty"`         // number of data nodes; 0 means 3
+	Switchovers  int    `json:"switchovers,omitempty"`   // length of a series of switchovers; 0 means DefaultSwitchovers
+	LateDemotion bool   `json:"late_demotion,omitempty"` // run holdfast switchover with --late-demotion
+	OnCrash      string `json:"on_crash,omitempty"`      // holdfast's failover.on_crash; "" means the fault's own
+}
+
+// DefaultSwitchovers is the default of Variant.Switchovers.
+const DefaultSwitchovers = 5
 
 const (
 	defaultReplyTimeout = 40 * time.Second
@@ -43,9 +58,19 @@ const (
 
 // ClusterOptions returns the options of the cluster that the fault needs.
 func (f Fault) ClusterOptions() redistest.Options {
-	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf}
+	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf,
+		DownAfter: f.downAfter, Args: f.serverArgs}
 	if f.UsesVIP {
 		o.Endpoints = vipNodes + 1
+	}
+	return o
+}
+
+func (cfg Config) clusterOptions() redistest.Options {
+	o := cfg.Fault.ClusterOptions()
+	o.Server = cfg.Server
+	if cfg.Nodes != 0 {
+		o.Replicas = cfg.Nodes - 1
 	}
 	return o
 }
@@ -53,9 +78,7 @@ func (f Fault) ClusterOptions() redistest.Options {
 // Run starts a cluster and an endpoint, injects the fault and checks the outcome. An error means
 // that the run produced no report.
 func Run(ctx context.Context, cfg Config) (*Report, error) {
-	o := cfg.Fault.ClusterOptions()
-	o.Server = cfg.Server
-	c, err := redistest.Start(ctx, o)
+	c, err := redistest.Start(ctx, cfg.clusterOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -79,13 +102,15 @@ func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, erro
 		return nil, err
 	}
 	defer env.tearDown()
-	return cfg.execute(ctx, env, endpoint, cfg.newRunState(env.clientHost(), endpoint.Addr))
+	return cfg.execute(ctx, env, endpoint, cfg.newRunState(env.clientHost(), endpoint))
 }
 
 // setUp prepares the environment for the fault and starts the endpoint in it. Env.tearDown undoes
 // both.
 func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, endpoint *RunningEndpoint, err error) {
 	env = newEnv(c)
+	env.holdfast = cfg.Fault.holdfast
+	env.holdfast.onCrash, env.holdfast.lateDemotion = cmp.Or(cfg.OnCrash, env.holdfast.onCrash), cfg.LateDemotion
 	if cfg.Fault.setUp != nil {
 		err = cfg.Fault.setUp(ctx, env)
 	}
@@ -104,6 +129,8 @@ func (cfg Config) withDefaults() Config {
 	if cfg.Clients == 0 {
 		cfg.Clients = DefaultClients
 	}
+	cfg.Slowdown = max(1, cfg.Slowdown)
+	cfg.Switchovers = cmp.Or(cfg.Switchovers, DefaultSwitchovers)
 	if cfg.ReplyTimeout == 0 {
 		cfg.ReplyTimeout = defaultReplyTimeout
 	}
@@ -113,14 +140,18 @@ func (cfg Config) withDefaults() Config {
 	return cfg
 }
 
-// newRunState returns the shared state for clients that dial addr from the given host.
-func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
+// newRunState returns the shared state for clients that dial the endpoint from the given host. If
+// it has several instances, the connections go to each in turn.
+func (cfg Config) newRunState(from *redistest.Host, endpoint *RunningEndpoint) *runState {
+	addrs := append([]string{endpoint.Addr}, endpoint.extraAddrs...)
+	var dials atomic.Uint32
 	return &runState{
 		dial: func(ctx context.Context) (net.Conn, error) {
-			return from.DialContext(ctx, "tcp", addr)
+			return from.DialContext(ctx, "tcp", addrs[int(dials.Add(1))%len(addrs)])
 		},
 		startedAt:    time.Now(),
 		replyTimeout: cfg.ReplyTimeout,
+		slowdown:     cfg.Slowdown,
 		stop:         make(chan struct{}),
 		drain:        make(chan struct{}),
 	}
@@ -129,14 +160,21 @@ func (cfg Config) newRunState(from *redistest.Host, addr string) *runState {
 // execute runs the workload and the fault, then evaluates the clients' histories.
 func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, state *runState) (*Report, error) {
 	load := newWorkload(state, cfg.Clients)
-	observer := observeRoles(ctx, env.Nodes, state.elapsed)
+	if cfg.Fault.expiringKeys {
+		load.add(newExpiryClient(load.newClient("expiry")))
+	}
+	observer := observeRoles(ctx, env.Nodes, state.elapsed, cfg.Slowdown)
 	load.start()
 	t := new(timeline)
-	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed}
+	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed, switchovers: cfg.Switchovers}
 	err := cfg.runFault(ctx, inj, load, t)
 	t.end = state.elapsed()
 	load.stopAndWait()
 	t.promotions, t.events, t.healedAt, t.fencedAt = observer.finish(), inj.events, inj.healedAt, inj.fenceDeadline
+	t.measurements = inj.measurements
+	for _, s := range env.Sentinels {
+		t.countFailovers(s.Log())
+	}
 	if err == nil && cfg.Fault.MinoritySide {
 		err = t.recordFence(ctx, endpoint, state.startedAt)
 	}

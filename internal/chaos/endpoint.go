@@ -29,6 +29,8 @@ type RunningEndpoint struct {
 	// Status and Switchover are nil unless the endpoint is holdfast.
 	Status     func(context.Context) (*health.Status, error)
 	Switchover func(context.Context) error // runs holdfast switchover
+
+	extraAddrs []string // of further instances, over which a run spreads its clients
 }
 
 // Start starts the endpoint and waits until it replies to PING.
@@ -45,10 +47,11 @@ func (e Endpoint) start(ctx context.Context, env *Env, log io.Writer) (*RunningE
 	if endpoint.Process != nil {
 		await = endpoint.Process.Await
 	}
-	err = await(ctx, func() error { return ping(ctx, env.clientHost(), endpoint.Addr) })
-	if err != nil {
-		endpoint.Stop()
-		return nil, fmt.Errorf("endpoint %s: %w", endpoint.Addr, err)
+	for _, addr := range append([]string{endpoint.Addr}, endpoint.extraAddrs...) {
+		if err := await(ctx, func() error { return ping(ctx, env.clientHost(), addr) }); err != nil {
+			endpoint.Stop()
+			return nil, fmt.Errorf("endpoint %s: %w", addr, err)
+		}
 	}
 	return endpoint, nil
 }

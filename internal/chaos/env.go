@@ -18,7 +18,8 @@ type Env struct {
 	endpointSentinels []string           // Sentinel addresses in the endpoint's configuration
 	sentinelAuth      string             // Sentinel credentials, as a fragment of the endpoint's configuration
 	foreign           *redistest.Cluster // another application's cluster, or nil
-	cleanups          []func()           // run by tearDown in reverse order
+	holdfast          holdfastSettings
+	cleanups          []func() // run by tearDown in reverse order
 }
 
 func newEnv(c *redistest.Cluster) *Env { return &Env{Cluster: c, endpointSentinels: c.SentinelAddrs()} }

@@ -42,12 +42,27 @@ func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, e
 	}
 	rep.checkSubscribers(clients, t)
 	rep.WriteGap = longestGap(rep.survivingAcks, t.start, t.end)
-	if f.MaxWriteGap != 0 && rep.WriteGap > f.MaxWriteGap {
-		rep.GapExceeded = 1
-	}
+	rep.checkLimits(f, t)
 	rep.ResumeDelay, rep.Outage = resumeDelay(rep.survivingAcks, t), t.outage()
 	return rep, nil
 }
+
+// checkLimits compares the times and the number of failovers with what the fault allows.
+func (rep *Report) checkLimits(f Fault, t *timeline) {
+	rep.Failovers, rep.Requests, rep.FullCopies, rep.FollowDelay = t.failovers, t.requests, t.fullCopies, t.followDelay
+	if exceeds(rep.WriteGap, f.MaxWriteGap) || exceeds(max(rep.WriteGap, rep.MaxLatency), f.MaxPause) {
+		rep.GapExceeded = 1
+	}
+	if exceeds(rep.FollowDelay, f.MaxFollowDelay) {
+		rep.FollowExceeded = 1
+	}
+	if t.wantFailovers != 0 {
+		rep.ExtraFailovers = max(0, t.failovers-t.wantFailovers)
+	}
+}
+
+// exceeds reports whether d is above limit. A limit of 0 means none.
+func exceeds(d, limit time.Duration) bool { return limit != 0 && d > limit }
 
 // addCounts adds the counters of a history that need no comparison with the data.
 func (rep *Report) addCounts(h *history) {
@@ -91,6 +106,9 @@ func (rep *Report) checkSeries(clientName string, s *series, data seriesData, t 
 		switch {
 		case w.outcome == acked && slices.Contains(data.inWrongDB, w.id):
 			rep.StateLost["db"]++
+		case count[w.id] == 0 && t.replicated[storedWrite{s.key, w.id}]:
+			rep.LostReplicated++
+			rep.addDetail("lost (replicated)", "%s in %s, sent %.3fs", w.id, s.key, w.sentAt.Seconds())
 		case w.outcome == acked && count[w.id] == 0:
 			rep.recordLostWrite(fmt.Sprintf("%s in %s", w.id, s.key), w.sentAt, w.doneAt, t)
 		case w.outcome == rejected && count[w.id] > 0:

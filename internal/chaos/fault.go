@@ -22,6 +22,9 @@ type Fault struct {
 	// promoted node before the Sentinels agree on it (release: promoted) may lose the writes that
 	// it sent before it could detect the rollback.
 	RollsBack bool
+	// DemotesNewMaster means that the failover is undone after a Sentinel has announced it. An
+	// endpoint may lose the writes that it sent in between, with either release.
+	DemotesNewMaster bool
 	// MinoritySide means that the endpoint is on the minority side of a partition, where writes are
 	// lost with the old master. A partition cannot be detected immediately, so losing writes sent
 	// before the endpoint fenced is tolerated. Losing any later write is not.
@@ -39,10 +42,22 @@ type Fault struct {
 	MovesVIP bool
 	// MaxWriteGap limits Report.WriteGap. 0 means no limit, because the gap depends on the machine.
 	MaxWriteGap time.Duration
+	// MaxPause limits both Report.WriteGap and Report.MaxLatency. 0 means no limit.
+	MaxPause time.Duration
+	// MaxFollowDelay limits Report.FollowDelay. 0 means no limit.
+	MaxFollowDelay time.Duration
+	// OnRequest means that the fault is left out of "all", because it takes long.
+	OnRequest bool
+	// NeedsTwoReplicas means that the fault does not apply to a cluster of two nodes.
+	NeedsTwoReplicas bool
 	// GoalPromoted and GoalConfirmed are the target write gaps for each failover.release setting,
 	// or 0 if there is none. Any time during which the new master is unreachable is added.
 	GoalPromoted, GoalConfirmed time.Duration
 
+	downAfter    time.Duration // the Sentinels' down-after-milliseconds; 0 means 1 s
+	serverArgs   []string      // extra arguments for the data nodes
+	holdfast     holdfastSettings
+	expiringKeys bool                              // an additional client sets keys that expire
 	sentinelConf []string                          // extra lines for the Sentinels' configuration
 	setUp        func(context.Context, *Env) error // optional; runs before the endpoint starts
 	inject       func(context.Context, *injector) error
@@ -77,11 +92,26 @@ var Faults = []Fault{
 	{Name: "events", Title: "planned failover, an ACL denies access to Sentinel events", Strict: true,
 		GoalPromoted: plannedGoalPromoted, GoalConfirmed: plannedGoalConfirmed, sentinelConf: noEventsACL, setUp: setUpRestrictedUser, inject: injectPlannedFailover},
 	{Name: "starved", Title: "planned failover, endpoint frozen until after the promotion", Strict: true, FreezesEndpoint: true, HoldfastOnly: true, inject: injectEndpointFreeze},
-	{Name: "undone", Title: "planned failover, reverted by a Sentinel with stale state", Strict: true, inject: injectRevertedFailover},
+	{Name: "undone", Title: "planned failover, reverted by a Sentinel with stale state", Strict: true, NeedsTwoReplicas: true, inject: injectRevertedFailover},
 	{Name: "owner", Title: "owner of the virtual address partitioned from the master", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
 		MovesVIP: true, MaxWriteGap: 2 * time.Second, setUp: setUpVIP, inject: injectVIPOwnerPartition},
 	{Name: "quorum", Title: "two of three Sentinels killed for 6 s, with a virtual address", Strict: true, NeedsNamespaces: true, HoldfastOnly: true, UsesVIP: true,
 		setUp: setUpVIP, inject: injectQuorumLoss},
+	{Name: "switchovers", Title: "switchovers in a row, while keys expire", Strict: true, HoldfastOnly: true, MaxPause: 1500 * time.Millisecond,
+		expiringKeys: true, inject: injectSwitchovers},
+	{Name: "large", Title: "switchover with 2 GB and acknowledge: 1", Strict: true, HoldfastOnly: true, OnRequest: true, MaxFollowDelay: 3 * time.Second,
+		downAfter: sentinelDefaultDownAfter, serverArgs: []string{"--enable-debug-command", "local"}, holdfast: holdfastSettings{acknowledge: "1"},
+		expiringKeys: true, setUp: setUpLargeDataSet, inject: injectMeasuredSwitchover},
+	{Name: "crash", Title: "master killed, replicas level, down-after 30 s", HoldfastOnly: true, MaxPause: 1500 * time.Millisecond,
+		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{}.inject},
+	{Name: "crash-lag", Title: "master killed, one replica lags, three holdfasts", HoldfastOnly: true, NeedsTwoReplicas: true, MaxPause: 12 * time.Second,
+		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request", extraInstances: 2}, setUp: setUpDisklessSync, inject: crash{lag: true}.inject},
+	{Name: "restart", Title: "master restarted empty after 0.1 s, replicas level", HoldfastOnly: true,
+		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{restart: true}.inject},
+	{Name: "restart-lag", Title: "master restarted empty after 0.1 s, one replica lags", HoldfastOnly: true, OnRequest: true, NeedsTwoReplicas: true,
+		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{lag: true, restart: true}.inject},
+	{Name: "no-master", Title: "planned failover, new master demoted just after its announcement", Strict: true, DemotesNewMaster: true, HoldfastOnly: true, OnRequest: true,
+		MaxPause: 12 * time.Second, downAfter: 5 * time.Second, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectDemotedMaster},
 }
 
 func injectNothing(_ context.Context, inj *injector) error {
@@ -91,24 +121,6 @@ func injectNothing(_ context.Context, inj *injector) error {
 
 func injectPlannedFailover(ctx context.Context, inj *injector) error {
 	_, err := inj.failover(ctx)
-	return err
-}
-
-// injectSwitchover makes the endpoint perform the failover.
-func injectSwitchover(ctx context.Context, inj *injector) error {
-	old, err := inj.awaitVerifiedMaster(ctx)
-	if err != nil {
-		return err
-	}
-	if inj.endpoint.Switchover == nil {
-		return errors.New("this endpoint does not support switchover")
-	}
-	inj.recordEvent("requested a switchover from %s", old.Name)
-	if err := inj.endpoint.Switchover(ctx); err != nil {
-		return err
-	}
-	inj.recordEvent("the endpoint reported that the switchover succeeded")
-	_, err = inj.awaitNewMaster(ctx, old)
 	return err
 }
 

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"time"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/respclient"
 	"holdfast/internal/rig"
 )
 
@@ -144,4 +146,82 @@ func (inj *injector) awaitDemotion(ctx context.Context, n *redistest.Node, times
 		return nil
 	})
 	return demotedBy, err
+}
+
+// injectDemotedMaster leaves the Sentinels naming a replica as their master. This happens if a
+// Sentinel with stale state, as in injectRevertedFailover, demotes the new master after the leader
+// has seen the promotion and before its announcement arrives. That lasts less than 100 ms, so this
+// function sends the Sentinel's commands itself.
+func injectDemotedMaster(ctx context.Context, inj *injector) error {
+	old, err := inj.awaitVerifiedMaster(ctx)
+	if err != nil {
+		return err
+	}
+	promoted, err := inj.failoverUntilPromoted(ctx, inj.Sentinels[0])
+	if err != nil {
+		return err
+	}
+	if err := demoteLikeSentinel(ctx, promoted, old); err != nil {
+		return err
+	}
+	inj.fenceDeadline = inj.elapsed()
+	inj.recordEvent("made %s a replica of %s again", promoted.Name, old.Name)
+	inj.wantFailovers = 2
+	return inj.recordReplicatedWrites(ctx, promoted)
+}
+
+// failoverUntilPromoted requests a failover, and returns the new master as soon as leader has seen
+// its promotion.
+func (inj *injector) failoverUntilPromoted(ctx context.Context, leader *redistest.Node) (*redistest.Node, error) {
+	nc, err := leader.Host.DialContext(ctx, "tcp", leader.Addr)
+	if err != nil {
+		return nil, err
+	}
+	events := respclient.New(nc, failoverTimeout)
+	defer events.Close()
+	if _, err := events.Do("SUBSCRIBE", "+promoted-slave"); err != nil {
+		return nil, err
+	}
+	if err := inj.requestFailover(ctx, leader); err != nil {
+		return nil, err
+	}
+	event, err := events.Next()
+	if err != nil {
+		return nil, fmt.Errorf("wait for +promoted-slave: %w", err)
+	}
+	for _, n := range inj.Nodes {
+		if len(event.Elems) == 3 && strings.HasPrefix(event.Elems[2].Text, "slave "+n.Addr+" ") {
+			return n, nil
+		}
+	}
+	return nil, fmt.Errorf("%s sent %s, which names no node", leader.Name, event)
+}
+
+// demoteLikeSentinel sends n the transaction of +convert-to-slave.
+func demoteLikeSentinel(ctx context.Context, n, master *redistest.Node) error {
+	nc, err := n.Host.DialContext(ctx, "tcp", n.Addr)
+	if err != nil {
+		return err
+	}
+	c := respclient.New(nc, dataTimeout)
+	defer c.Close()
+	host, port, _ := net.SplitHostPort(master.Addr)
+	commands := [][]string{{"MULTI"}, {"SLAVEOF", host, port}, {"CONFIG", "REWRITE"},
+		{"CLIENT", "KILL", "TYPE", "normal"}, {"CLIENT", "KILL", "TYPE", "pubsub"}, {"EXEC"}}
+	for _, command := range commands {
+		c.Queue(command...)
+	}
+	if err := c.Flush(); err != nil {
+		return err
+	}
+	for _, command := range commands {
+		r, err := c.Receive()
+		if err == nil && r.IsError() {
+			err = errors.New(r.Text)
+		}
+		if err != nil {
+			return fmt.Errorf("demote %s: %s: %w", n.Name, command[0], err)
+		}
+	}
+	return nil
 }

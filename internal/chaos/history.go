@@ -39,6 +39,9 @@ type series struct {
 	writes   []write
 }
 
+// storedWrite identifies a write by the key of its series and its ID.
+type storedWrite struct{ key, id string }
+
 // popRecord is one element that a client popped from a queue.
 type popRecord struct {
 	key, id        string

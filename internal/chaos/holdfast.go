@@ -25,12 +25,40 @@ func Holdfast(binary, release, mode string) Endpoint {
 		if env.virtualAddr != "" {
 			return h.startVIPGroup(ctx, env, log)
 		}
-		return h.start(env, env.Endpoint(), log)
+		return h.startInstances(env, log)
 	}
+}
+
+// holdfastSettings is how a fault wants holdfast to run. The zero value selects the defaults.
+type holdfastSettings struct {
+	onCrash        string // failover.on_crash
+	acknowledge    string // of the listener, unless the launcher sets it
+	extraInstances int
+	lateDemotion   bool // pass --late-demotion to holdfast switchover
 }
 
 // holdfastLauncher starts holdfast instances with the same settings.
 type holdfastLauncher struct{ binary, release, mode string }
+
+// startInstances starts as many instances as the fault needs. Status and Switchover of the result
+// go to the first.
+func (h holdfastLauncher) startInstances(env *Env, log io.Writer) (*RunningEndpoint, error) {
+	first, err := h.start(env, env.Endpoint(), log)
+	if err != nil {
+		return nil, err
+	}
+	for range env.holdfast.extraInstances {
+		next, err := h.start(env, env.Endpoint(), log)
+		if err != nil {
+			first.Stop()
+			return nil, err
+		}
+		stop := first.Stop
+		first.Stop = func() { next.Stop(); stop() }
+		first.extraAddrs = append(first.extraAddrs, next.Addr)
+	}
+	return first, nil
+}
 
 // start starts one instance on host.
 func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (*RunningEndpoint, error) {
@@ -42,7 +70,17 @@ func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (
 	if env.virtualAddr != "" {
 		addr, listen, vipSection = env.virtualAddr+":6379", "0.0.0.0:6379", fmt.Sprintf(vipConf, env.virtualAddr)
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(env.endpointSentinels, `", "`), env.sentinelAuth, listen, env.MasterName(), h.mode, h.release)
+	listener, failover, switchover := h.mode, h.release, []string{"switchover", env.MasterName()}
+	if env.holdfast.acknowledge != "" && !strings.Contains(listener, "acknowledge:") {
+		listener += ", acknowledge: " + env.holdfast.acknowledge
+	}
+	if env.holdfast.onCrash != "" {
+		failover += ", on_crash: " + env.holdfast.onCrash
+	}
+	if env.holdfast.lateDemotion {
+		switchover = append(switchover, "--late-demotion")
+	}
+	conf := fmt.Sprintf(holdfastConf, strings.Join(env.endpointSentinels, `", "`), env.sentinelAuth, listen, env.MasterName(), listener, failover)
 	p, err := rig.Start(rig.Options{Binary: h.binary, Config: conf + vipSection, Host: host, Log: log})
 	if err != nil {
 		return nil, err
@@ -54,7 +92,7 @@ func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (
 			return st, p.Status(ctx, st)
 		},
 		Switchover: func(ctx context.Context) error {
-			_, err := p.RunCommand(ctx, "switchover", env.MasterName())
+			_, err := p.RunCommand(ctx, switchover...)
 			return err
 		},
 	}, nil

@@ -14,11 +14,13 @@ import (
 // injector applies a fault to an Env and records each step. The goroutine of the run owns it.
 type injector struct {
 	*Env
+	measurements
+	switchovers   int // see Variant.Switchovers
 	endpoint      *RunningEndpoint
 	elapsed       func() time.Duration
 	events        []Event
 	healedAt      time.Duration // when the new master became reachable again; 0 if it always was
-	fenceDeadline time.Duration // for RollsBack: when the endpoint must have stopped writing to the promoted node
+	fenceDeadline time.Duration // for RollsBack and DemotesNewMaster: when the endpoint must have stopped writing to the promoted node
 }
 
 // recordEvent adds an event at the current time.
@@ -92,20 +94,24 @@ func nodesExcept(nodes []*redistest.Node, except *redistest.Node) (others []*red
 // awaitRecovery waits until there is a verified master and all other live nodes are its replicas
 // and in sync.
 func (inj *injector) awaitRecovery(ctx context.Context) (master *redistest.Node, err error) {
-	err = retry(ctx, func() error {
-		if master, err = inj.verifiedMaster(ctx); err != nil {
-			return err
-		}
-		for _, n := range nodesExcept(inj.Nodes, master) {
-			if n.Alive() {
-				if err := checkReplicaOf(ctx, n, master); err != nil {
-					return err
-				}
+	err = retry(ctx, func() error { master, err = inj.recoveredMaster(ctx); return err })
+	return master, err
+}
+
+// recoveredMaster returns the verified master if all other live nodes are its replicas and in sync.
+func (inj *injector) recoveredMaster(ctx context.Context) (*redistest.Node, error) {
+	master, err := inj.verifiedMaster(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range nodesExcept(inj.Nodes, master) {
+		if n.Alive() {
+			if err := checkReplicaOf(ctx, n, master); err != nil {
+				return nil, err
 			}
 		}
-		return nil
-	})
-	return master, err
+	}
+	return master, nil
 }
 
 // awaitSyncedReplica waits until the master has a replica in sync for the next failover to choose.

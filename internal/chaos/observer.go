@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -20,10 +21,11 @@ const (
 // roleObserver polls every data node for its role until its context is done. It connects from the
 // node's own host, so partitions do not affect it.
 type roleObserver struct {
-	elapsed func() time.Duration
-	wg      sync.WaitGroup
-	cancel  context.CancelFunc
-	logs    []*roleLog
+	elapsed  func() time.Duration
+	interval time.Duration
+	wg       sync.WaitGroup
+	cancel   context.CancelFunc
+	logs     []*roleLog
 }
 
 // roleLog records the promotions of one node. The goroutine that watches the node owns it until it
@@ -33,8 +35,8 @@ type roleLog struct {
 	promotions []time.Duration
 }
 
-func observeRoles(ctx context.Context, nodes []*redistest.Node, elapsed func() time.Duration) *roleObserver {
-	o := &roleObserver{elapsed: elapsed}
+func observeRoles(ctx context.Context, nodes []*redistest.Node, elapsed func() time.Duration, slowdown int) *roleObserver {
+	o := &roleObserver{elapsed: elapsed, interval: rolePollInterval * time.Duration(slowdown)}
 	ctx, o.cancel = context.WithCancel(ctx)
 	for _, n := range nodes {
 		l := &roleLog{node: n}
@@ -59,7 +61,7 @@ func (o *roleObserver) finish() []time.Duration {
 // watch polls one node until ctx is done. It records a promotion whenever the role changes from
 // slave to master, even if the node was unreachable in between.
 func (o *roleObserver) watch(ctx context.Context, l *roleLog) {
-	tick := time.NewTicker(rolePollInterval)
+	tick := time.NewTicker(o.interval)
 	defer tick.Stop()
 	var c *respclient.Conn
 	role := ""
@@ -112,11 +114,23 @@ type Event struct {
 
 // timeline is what evaluate needs to know about a run besides the clients' histories.
 type timeline struct {
+	measurements
+	failovers, requests int // according to the Sentinels' logs
+
 	promotions []time.Duration // when a replica was first seen as master; ascending
 	events     []Event         // the steps of the fault; ascending
 	start, end time.Duration   // when all clients had warmed up, and when they were told to stop
-	fencedAt   time.Duration   // for MinoritySide and RollsBack: when the endpoint stopped, or had to stop, writing to the discarded master; 0 if it did not
+	fencedAt   time.Duration   // for MinoritySide, RollsBack and DemotesNewMaster: when the endpoint stopped, or had to stop, writing to the discarded master; 0 if it did not
 	healedAt   time.Duration   // when the new master became reachable again; 0 if it always was
+}
+
+// measurements is what only some faults record.
+type measurements struct {
+	killedAt      time.Duration        // when the master's process had exited; 0 if it was not recorded
+	replicated    map[storedWrite]bool // writes that another node had when the master failed
+	wantFailovers int                  // failovers that the fault should cause; 0 means any number
+	fullCopies    int                  // during switchovers
+	followDelay   time.Duration        // see Report.FollowDelay
 }
 
 // allEvents returns the fault's steps and the promotions in time order.
@@ -127,6 +141,13 @@ func (t *timeline) allEvents() []Event {
 	}
 	slices.SortStableFunc(all, func(a, b Event) int { return cmp.Compare(a.At, b.At) })
 	return all
+}
+
+// countFailovers adds, from the log of a Sentinel, the failovers that it led and the SENTINEL
+// FAILOVER commands that it accepted.
+func (t *timeline) countFailovers(log string) {
+	t.failovers += strings.Count(log, "+elected-leader ")
+	t.requests += strings.Count(log, "Executing user requested FAILOVER")
 }
 
 // outage returns how long the new master was unreachable.
@@ -166,9 +187,12 @@ func (t *timeline) recordFence(ctx context.Context, endpoint *RunningEndpoint, s
 const lagWindow = 250 * time.Millisecond
 
 // sentToOldMaster reports whether a missing write was acknowledged by a node that had already been
-// replaced when the write was sent. Any other missing write was acknowledged by the current master,
-// which failed before replicating it.
+// replaced when the write was sent, or had restarted without its data. Any other missing write was
+// acknowledged by the current master, which failed before replicating it.
 func (t *timeline) sentToOldMaster(sent, done time.Duration) bool {
+	if t.killedAt > 0 && sent > t.killedAt {
+		return true
+	}
 	after, _ := slices.BinarySearch(t.promotions, sent+1)
 	if after == 0 {
 		return false

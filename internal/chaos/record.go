@@ -22,6 +22,7 @@ type Record struct {
 
 // Setting is the endpoint configuration under test.
 type Setting struct {
+	Variant
 	Endpoint string `json:"endpoint"`
 	Mode     string `json:"mode,omitempty"`   // holdfast's listener mode; "" means the default
 	Release  string `json:"release"`          // "confirmed" or "promoted"

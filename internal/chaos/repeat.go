@@ -13,7 +13,7 @@ import (
 // Before each next fault the clients pause, and their entire histories are compared with the
 // current master's data. This also detects writes that are lost in a later round.
 type RepeatedRun struct {
-	Config                        // Clients and Duration are ignored
+	Config                        // Clients, Slowdown and Duration are ignored
 	Interval func() time.Duration // time between faults; extended until the master has a replica in sync
 	// OnReport receives the cumulative report after each round and returns whether to continue.
 	// aborted means that the Sentinels aborted that round's failover.
@@ -32,9 +32,7 @@ const repeatSlowdown = 10
 // a round produced no report.
 func (r RepeatedRun) Run(ctx context.Context) error {
 	r.Config = r.withDefaults()
-	o := r.Fault.ClusterOptions()
-	o.Server = r.Server
-	c, err := redistest.Start(ctx, o)
+	c, err := redistest.Start(ctx, r.clusterOptions())
 	if err != nil {
 		return err
 	}
@@ -44,7 +42,7 @@ func (r RepeatedRun) Run(ctx context.Context) error {
 		return err
 	}
 	defer env.tearDown()
-	state := r.newRunState(env.clientHost(), endpoint.Addr)
+	state := r.newRunState(env.clientHost(), endpoint)
 	t := new(timeline)
 	defer func() { r.writeLog(c, t, state.startedAt) }()
 	load := newPausableWorkload(state)
@@ -75,7 +73,7 @@ func newPausableWorkload(state *runState) *workload {
 // runRound injects the fault, waits until the next one is due, and evaluates the histories.
 func (r RepeatedRun) runRound(ctx context.Context, inj *injector, load *workload, t *timeline) (rep *Report, aborted bool, err error) {
 	next := time.After(r.Interval())
-	observer := observeRoles(ctx, inj.Nodes, inj.elapsed)
+	observer := observeRoles(ctx, inj.Nodes, inj.elapsed, 1)
 	injectCtx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
 	if err = r.Fault.inject(injectCtx, inj); err != nil && injectCtx.Err() != nil {

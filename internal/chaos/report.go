@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Report is the outcome of one run. Apart from Clients, Replies, Acked and GapMessages, the
-// counters count violations. Columns defines which of them a fault tolerates.
+// Report is the outcome of one run. Apart from Clients, Replies, Acked, GapMessages, Failovers and
+// Requests, the counters count violations. Columns defines which of them a fault tolerates.
 type Report struct {
 	Fault   string `json:"fault"`
 	Clients int    `json:"clients"`
@@ -22,14 +22,15 @@ type Report struct {
 	Uncertain   int            `json:"uncertain"` // UNCERTAIN replies: the outcome is unknown
 	MasterDown  int            `json:"expired"`   // MASTERDOWN replies: held too long and not executed
 
-	LostOldMaster int `json:"lost_stale"` // missing acknowledged writes that were sent after the promotion, to a replaced master
-	LostLag       int `json:"lost_lag"`   // missing acknowledged writes that were sent before the promotion and not replicated in time
-	LostPreFence  int `json:"lost_apart"` // missing acknowledged writes that were sent to a discarded master before the endpoint could detect the fault
-	Misrouted     int `json:"strayed"`    // keys written to another application's Redis
-	Duplicates    int `json:"twice"`      // writes applied twice and messages delivered twice
-	FalseRejects  int `json:"denied"`     // writes that were applied although the reply said they were not
-	Reordered     int `json:"disorder"`   // writes and messages of one client that are out of order
-	WrongReplies  int `json:"wrong"`      // replies to a different command, and elements of a different client
+	LostOldMaster  int `json:"lost_stale"`      // missing acknowledged writes that were sent after the promotion, to a replaced master
+	LostLag        int `json:"lost_lag"`        // missing acknowledged writes that were sent before the promotion and not replicated in time
+	LostPreFence   int `json:"lost_apart"`      // missing acknowledged writes that were sent to a discarded master before the endpoint could detect the fault
+	LostReplicated int `json:"lost_replicated"` // missing writes that a replica had when the master failed
+	Misrouted      int `json:"strayed"`         // keys written to another application's Redis
+	Duplicates     int `json:"twice"`           // writes applied twice and messages delivered twice
+	FalseRejects   int `json:"denied"`          // writes that were applied although the reply said they were not
+	Reordered      int `json:"disorder"`        // writes and messages of one client that are out of order
+	WrongReplies   int `json:"wrong"`           // replies to a different command, and elements of a different client
 
 	StateLost  map[string]int `json:"state"` // lost session state: db, name, MULTI, subscription, tracking
 	StaleReads int            `json:"stale"` // reads that missed a previously acknowledged write
@@ -44,7 +45,15 @@ type Report struct {
 	Outage      time.Duration `json:"outage_ns"`   // time from the promotion until the new master was reachable, if the fault blocked it
 	MaxLatency  time.Duration `json:"slowest_ns"`  // slowest reply to a non-blocking command
 
-	GapExceeded int `json:"late"` // 1 if WriteGap exceeds Fault.MaxWriteGap
+	GapExceeded int `json:"late"` // 1 if WriteGap exceeds Fault.MaxWriteGap, or Fault.MaxPause is exceeded
+
+	FollowDelay    time.Duration `json:"follow_ns"`   // longest time from the start of a switchover until all nodes replicated from the new master
+	FollowExceeded int           `json:"follow_late"` // 1 if FollowDelay exceeds Fault.MaxFollowDelay
+	FullCopies     int           `json:"full_copies"` // full copies that switchovers caused
+
+	Failovers      int `json:"failovers"`       // failovers that a Sentinel led, including aborted ones
+	Requests       int `json:"requests"`        // SENTINEL FAILOVER commands that were accepted
+	ExtraFailovers int `json:"extra_failovers"` // failovers beyond those that the fault should cause
 
 	Events  []Event  `json:"events"`
 	Details []string `json:"details"` // descriptions of the first violations of each kind
@@ -71,11 +80,13 @@ type Column struct {
 	tolerated func(f Fault, release string) bool
 }
 
-func never(Fault, string) bool                  { return false }
-func ifRolledBack(f Fault, release string) bool { return f.RollsBack && release == "promoted" }
-func ifMasterFails(f Fault, _ string) bool      { return !f.Strict && !f.MinoritySide }
-func ifMinoritySide(f Fault, _ string) bool     { return f.MinoritySide }
-func ifVIPMoves(f Fault, _ string) bool         { return f.MovesVIP }
+func never(Fault, string) bool              { return false }
+func ifMasterFails(f Fault, _ string) bool  { return !f.Strict && !f.MinoritySide }
+func ifMinoritySide(f Fault, _ string) bool { return f.MinoritySide }
+func ifVIPMoves(f Fault, _ string) bool     { return f.MovesVIP }
+func ifRolledBack(f Fault, release string) bool {
+	return f.DemotesNewMaster || f.RollsBack && release == "promoted"
+}
 func ifOutcomeUnknown(f Fault, release string) bool {
 	return !f.Strict || f.FreezesEndpoint || ifRolledBack(f, release)
 }
@@ -86,6 +97,9 @@ func ifMasterDiscarded(f Fault, release string) bool {
 // Columns lists all checked counters in table order.
 var Columns = []Column{
 	{"gap exceeded", func(rep *Report) int { return rep.GapExceeded }, never},
+	{"follow exceeded", func(rep *Report) int { return rep.FollowExceeded }, never},
+	{"full copies", func(rep *Report) int { return rep.FullCopies }, never},
+	{"extra failovers", func(rep *Report) int { return rep.ExtraFailovers }, never},
 	{"disconnects", func(rep *Report) int { return rep.Disconnects }, ifVIPMoves},
 	{"refused", func(rep *Report) int { return rep.Refused }, ifVIPMoves},
 	{"timeouts", func(rep *Report) int { return rep.Timeouts }, never},
@@ -95,6 +109,7 @@ var Columns = []Column{
 	{"lost (old master)", func(rep *Report) int { return rep.LostOldMaster }, never},
 	{"lost (lag)", func(rep *Report) int { return rep.LostLag }, ifMasterFails},
 	{"lost (pre-fence)", func(rep *Report) int { return rep.LostPreFence }, ifMasterDiscarded},
+	{"lost (replicated)", func(rep *Report) int { return rep.LostReplicated }, never},
 	{"misrouted", func(rep *Report) int { return rep.Misrouted }, never},
 	{"duplicates", func(rep *Report) int { return rep.Duplicates }, never},
 	{"false rejects", func(rep *Report) int { return rep.FalseRejects }, never},

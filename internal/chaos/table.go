@@ -29,11 +29,11 @@ func (r Result) OK() bool {
 }
 
 // WriteTable prints one row per fault and setting. A row shows the target, median and worst write
-// gap, the median resume delay, the maximum latency, and the sum of each of the Columns. A nonzero
-// sum is marked "!", or "~" if the fault tolerates it.
+// gap, the median resume delay, the maximum latency and follow delay, and the sums of the
+// failovers, the requests and each of the Columns. A nonzero sum of a column is marked "!", or "~" if the fault tolerates it.
 func WriteTable(w io.Writer, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
-	head := "fault\trelease\tmode\truns\tacked\tgoal ms\twrite gap ms\tworst gap ms\tresume ms\tmax latency ms\t"
+	head := "fault\trelease\tmode\truns\tacked\tgoal ms\twrite gap ms\tworst gap ms\tresume ms\tmax latency ms\tfollow ms\tfailovers\trequests\t"
 	for _, c := range Columns {
 		head += c.Name + "\t"
 	}
@@ -56,12 +56,15 @@ func WriteTable(w io.Writer, results []Result) error {
 }
 
 func (r Result) formatRow() string {
-	acked, gapMessages := 0, 0
-	maxLatency := time.Duration(0)
+	acked, gapMessages, failovers, requests := 0, 0, 0, 0
+	var maxLatency, followDelay time.Duration
 	for _, rep := range r.Reports {
 		acked += rep.Acked
 		gapMessages += rep.GapMessages
 		maxLatency = max(maxLatency, rep.MaxLatency)
+		followDelay = max(followDelay, rep.FollowDelay)
+		failovers += rep.Failovers
+		requests += rep.Requests
 	}
 	mode := r.Mode
 	if mode == "" {
@@ -76,6 +79,11 @@ func (r Result) formatRow() string {
 		resumeDelay, _ := r.medianAndMax(func(rep *Report) time.Duration { return rep.ResumeDelay })
 		fmt.Fprintf(&b, "%s\t%d\t%d\t%d\t%d\t", r.formatGoal(), gap.Milliseconds(), worst.Milliseconds(), resumeDelay.Milliseconds(), maxLatency.Milliseconds())
 	}
+	follow := "-"
+	if followDelay != 0 {
+		follow = strconv.FormatInt(followDelay.Milliseconds(), 10)
+	}
+	fmt.Fprintf(&b, "%s\t%d\t%d\t", follow, failovers, requests)
 	for _, c := range Columns {
 		b.WriteString(r.formatCell(c) + "\t")
 	}
@@ -84,10 +92,30 @@ func (r Result) formatRow() string {
 		status = "FAIL"
 	}
 	fmt.Fprintf(&b, "%d\t%s\t  %s", gapMessages, status, r.Fault.Title)
-	if r.Server != "" {
-		fmt.Fprintf(&b, " (%s)", r.Server)
+	if notes := r.notes(); len(notes) > 0 {
+		fmt.Fprintf(&b, " (%s)", strings.Join(notes, ", "))
 	}
 	return b.String()
+}
+
+// notes describes the parts of the setting that have no column and differ from the default.
+func (s Setting) notes() (notes []string) {
+	if s.Server != "" {
+		notes = append(notes, s.Server)
+	}
+	if s.Nodes != 0 {
+		notes = append(notes, fmt.Sprint(s.Nodes, " nodes"))
+	}
+	if s.Switchovers != 0 {
+		notes = append(notes, fmt.Sprint(s.Switchovers, " switchovers"))
+	}
+	if s.LateDemotion {
+		notes = append(notes, "late demotion")
+	}
+	if s.OnCrash != "" {
+		notes = append(notes, "on_crash: "+s.OnCrash)
+	}
+	return notes
 }
 
 // medianAndMax returns the median and maximum of a metric over all runs.

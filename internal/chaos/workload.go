@@ -25,7 +25,7 @@ type workload struct {
 // through all kinds.
 func newWorkload(state *runState, n int) *workload {
 	load := &workload{runState: state, counts: make(map[string]int)}
-	state.slowdown = max(1, (n+DefaultClients-1)/DefaultClients)
+	state.slowdown *= max(1, (n+DefaultClients-1)/DefaultClients)
 	for len(load.workers) < n {
 		for _, group := range []func(){
 			load.addWriters, load.addReaders, load.addPubSubClients, load.addQueueClients, load.addTransferClients, load.addIncrementers, load.addCacheClients, load.addStandaloneClients,

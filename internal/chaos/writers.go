@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"math/rand/v2"
 	"strconv"
 	"time"
 )
@@ -53,7 +54,24 @@ func (w *writer) step() {
 	w.trackedWrite(w.list, id, isInteger, "RPUSH", w.list.key, id)
 }
 
-// selectClient writes to database 3.
+// expiryClient sets keys that expire within three seconds. The master therefore keeps replicating
+// deletions while the endpoint holds all commands.
+type expiryClient struct {
+	*client
+	ids idGenerator
+}
+
+func newExpiryClient(c *client) worker { return &expiryClient{c, idGenerator{owner: c.name}} }
+
+func (e *expiryClient) run() { e.runEvery(writerInterval, e.step) }
+
+func (e *expiryClient) step() {
+	e.query(isOK, "SET", e.ids.next(), "", "PX", strconv.Itoa(1+rand.N(3000)))
+}
+
+const selectedDB = "3"
+
+// selectClient writes to selectedDB.
 type selectClient struct {
 	*client
 	ids  idGenerator
@@ -62,7 +80,7 @@ type selectClient struct {
 
 func newSelectClient(c *client) worker {
 	s := &selectClient{client: c, ids: idGenerator{owner: c.name}, list: c.newSeries("list:" + c.name)}
-	s.list.db = "3"
+	s.list.db = selectedDB
 	s.onConnect = func() bool {
 		_, ok := s.query(isOK, "SELECT", s.list.db)
 		return ok

@@ -51,6 +51,16 @@ func (n *Node) masterAddr(ctx context.Context, name string) (string, error) {
 	return net.JoinHostPort(fmt.Sprint(pair[0]), fmt.Sprint(pair[1])), nil
 }
 
+// SentinelReplicas returns the fields of each replica that Sentinel s lists.
+func (c *Cluster) SentinelReplicas(ctx context.Context, s *Node) (records []map[string]string, err error) {
+	reply, err := s.Do(ctx, "SENTINEL", "REPLICAS", c.opts.MasterName)
+	list, _ := reply.([]any)
+	for _, e := range list {
+		records = append(records, fieldMap(e))
+	}
+	return records, err
+}
+
 func (c *Cluster) masterByRole(ctx context.Context) (*Node, error) {
 	var masters []*Node
 	var errs []error

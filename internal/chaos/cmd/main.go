@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -36,6 +37,9 @@ type options struct {
 	mode     string
 
 	acknowledge string
+	variant     chaos.Variant
+	slowdown    int
+	parallel    int
 
 	release  string
 	duration time.Duration
@@ -57,6 +61,12 @@ func main() {
 	flag.StringVar(&o.mode, "mode", "", "holdfast's listener mode: shared, dedicated, or both, comma-separated (default: holdfast's default)")
 	flag.StringVar(&o.acknowledge, "acknowledge", "", "the listener's acknowledge setting: master, a number of replicas, or all (default: holdfast's default)")
 	flag.StringVar(&o.release, "release", "confirmed", "holdfast's failover.release: confirmed, promoted, or both, comma-separated")
+	flag.IntVar(&o.variant.Nodes, "nodes", 0, "number of data nodes: 2 or 3 (default 3)")
+	flag.IntVar(&o.variant.Switchovers, "switchovers", 0, fmt.Sprintf("number of switchovers in one run of the fault switchovers (default %d)", chaos.DefaultSwitchovers))
+	flag.BoolVar(&o.variant.LateDemotion, "late-demotion", false, "run holdfast switchover with --late-demotion")
+	flag.StringVar(&o.variant.OnCrash, "on-crash", "", "holdfast's failover.on_crash: wait or request (default: depends on the fault)")
+	flag.IntVar(&o.slowdown, "slowdown", 1, "divide the rate of every client by this number")
+	flag.IntVar(&o.parallel, "parallel", 1, "number of runs at a time; use it with -slowdown")
 	flag.DurationVar(&o.duration, "duration", 0, "how long the clients keep running after a fault (0: until one second after the cluster has recovered)")
 	flag.StringVar(&o.logs, "logs", "", "directory for the logs of each run")
 	flag.StringVar(&o.results, "results", "", "append each finished run to this file as a line of JSON")
@@ -120,11 +130,11 @@ func (o options) readRecords() ([]chaos.Record, error) {
 }
 
 // selectedFaults returns the faults named by -faults. "all" selects every fault that applies to the
-// endpoint, except f0.
+// endpoint and the number of nodes, except f0 and those that run only on request.
 func (o options) selectedFaults() ([]chaos.Fault, error) {
 	if o.faults == "all" {
 		return slices.DeleteFunc(slices.Clone(chaos.Faults[1:]), func(f chaos.Fault) bool {
-			return f.HoldfastOnly && o.endpoint != "holdfast"
+			return f.OnRequest || o.checkApplies(f) != nil
 		}), nil
 	}
 	var faults []chaos.Fault
@@ -133,18 +143,36 @@ func (o options) selectedFaults() ([]chaos.Fault, error) {
 		if i < 0 {
 			return nil, fmt.Errorf("%w: unknown fault %q; choose from %s", errUsage, name, strings.Join(faultNames(), ", "))
 		}
-		if chaos.Faults[i].HoldfastOnly && o.endpoint != "holdfast" {
-			return nil, fmt.Errorf("%w: fault %q needs -endpoint holdfast", errUsage, name)
+		if err := o.checkApplies(chaos.Faults[i]); err != nil {
+			return nil, err
 		}
 		faults = append(faults, chaos.Faults[i])
 	}
 	return faults, nil
 }
 
+func (o options) checkApplies(f chaos.Fault) error {
+	switch {
+	case f.HoldfastOnly && o.endpoint != "holdfast":
+		return fmt.Errorf("%w: fault %q needs -endpoint holdfast", errUsage, f.Name)
+	case f.NeedsTwoReplicas && o.variant.Nodes == 2:
+		return fmt.Errorf("%w: fault %q needs three nodes", errUsage, f.Name)
+	}
+	return nil
+}
+
 // settings returns every combination of the selected modes and releases.
 func (o options) settings() (all []chaos.Setting, err error) {
 	if !slices.Contains(endpoints, o.endpoint) {
 		return nil, fmt.Errorf("%w: unknown endpoint %q; choose one of %s", errUsage, o.endpoint, strings.Join(endpoints, ", "))
+	}
+	switch v := o.variant; {
+	case !slices.Contains([]int{0, 2, 3}, v.Nodes):
+		return nil, fmt.Errorf("%w: -nodes is neither 2 nor 3", errUsage)
+	case !slices.Contains([]string{"", "wait", "request"}, v.OnCrash):
+		return nil, fmt.Errorf("%w: -on-crash %q is neither wait nor request", errUsage, v.OnCrash)
+	case v.Switchovers < 0:
+		return nil, fmt.Errorf("%w: -switchovers is negative", errUsage)
 	}
 	for mode := range strings.SplitSeq(o.mode, ",") {
 		if !slices.Contains([]string{"", "shared", "dedicated"}, mode) {
@@ -154,7 +182,7 @@ func (o options) settings() (all []chaos.Setting, err error) {
 			if release != "confirmed" && release != "promoted" {
 				return nil, fmt.Errorf("%w: release %q is neither confirmed nor promoted", errUsage, release)
 			}
-			all = append(all, chaos.Setting{Endpoint: o.endpoint, Mode: mode, Release: release, Server: o.server})
+			all = append(all, chaos.Setting{Variant: o.variant, Endpoint: o.endpoint, Mode: mode, Release: release, Server: o.server})
 		}
 	}
 	return all, nil
@@ -184,30 +212,49 @@ func (o options) runAll(ctx context.Context) (records []chaos.Record, err error)
 	if err != nil {
 		return nil, err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var wg sync.WaitGroup
+	var mu sync.Mutex // guards records, err and the results file
+	slots := make(chan struct{}, max(1, o.parallel))
 	for run := 1; run <= o.runs; run++ {
 		for _, f := range faults {
 			for _, s := range settings {
-				r := o.runAndRecord(ctx, f, s, run)
-				if ctx.Err() != nil {
-					return records, nil // discard the interrupted run
-				}
-				if err := o.appendRecord(r); err != nil {
-					return nil, err
-				}
-				records = append(records, r)
+				slots <- struct{}{}
+				wg.Go(func() {
+					defer func() { <-slots }()
+					if ctx.Err() != nil {
+						return
+					}
+					r := o.runAndRecord(ctx, f, s, run)
+					mu.Lock()
+					defer mu.Unlock()
+					if ctx.Err() != nil {
+						return // discard the interrupted run
+					}
+					records = append(records, r)
+					if err = o.appendRecord(r); err != nil {
+						cancel()
+					}
+				})
 			}
 		}
 	}
-	return records, nil
+	wg.Wait()
+	return records, err
 }
 
-// runTimeout limits one run. Ten planned failovers take about a minute.
-const runTimeout = 5 * time.Minute
+// runTimeout limits one run. Ten planned failovers take about a minute. Each of -switchovers adds
+// switchoverTimeout.
+const runTimeout, switchoverTimeout = 5 * time.Minute, 20 * time.Second
 
 // runAndRecord performs one run, prints its outcome and returns its record.
 func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
+	if f.Name != "switchovers" {
+		s.Switchovers = 0 // the table would show it
+	}
 	r := chaos.Record{Setting: s, Fault: f.Name, StartedAt: time.Now()}
-	ctx, cancel := context.WithTimeout(ctx, runTimeout)
+	ctx, cancel := context.WithTimeout(ctx, runTimeout+time.Duration(s.Switchovers)*switchoverTimeout)
 	defer cancel()
 	rep, err := o.runOnce(ctx, f, s, run)
 	r.Seconds = time.Since(r.StartedAt).Seconds()
@@ -247,7 +294,8 @@ func (o options) runOnce(ctx context.Context, f chaos.Fault, s chaos.Setting, ru
 		defer file.Close()
 		log = file
 	}
-	return chaos.Run(ctx, chaos.Config{Fault: f, Server: s.Server, Endpoint: o.newEndpoint(s), Clients: o.clients, Duration: o.duration, Log: log})
+	return chaos.Run(ctx, chaos.Config{Variant: s.Variant, Slowdown: o.slowdown,
+		Fault: f, Server: s.Server, Endpoint: o.newEndpoint(s), Clients: o.clients, Duration: o.duration, Log: log})
 }
 
 // appendRecord appends a run to the results file, if there is one.

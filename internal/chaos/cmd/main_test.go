@@ -2,6 +2,7 @@ package main
 
 import (
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -13,8 +14,9 @@ func TestSelectedFaults(t *testing.T) {
 		faults, endpoint string
 		want             int // number of faults; 0 means an error
 	}{
-		{"all", "holdfast", len(chaos.Faults) - 1},
-		{"all", "haproxy", len(chaos.Faults) - 5},
+		{"all", "holdfast", len(chaos.Faults) - 4},
+		{"all", "haproxy", len(chaos.Faults) - 12},
+		{"large", "holdfast", 1},
 		{"f1", "holdfast", 1},
 		{"f5n,f2,f2", "holdfast", 3},
 		{"starved", "haproxy-majority", 0},
@@ -25,6 +27,29 @@ func TestSelectedFaults(t *testing.T) {
 		if len(got) != tt.want || (err != nil) != (tt.want == 0) {
 			t.Errorf("-faults %q: got %d faults, error %v", tt.faults, len(got), err)
 		}
+	}
+}
+
+func TestTwoNodesLeaveOutFaultsWithTwoReplicas(t *testing.T) {
+	o := options{faults: "all", endpoint: "holdfast", variant: chaos.Variant{Nodes: 2}}
+	faults, err := o.selectedFaults()
+	has := func(name string) bool {
+		return slices.ContainsFunc(faults, func(f chaos.Fault) bool { return f.Name == name })
+	}
+	if err != nil || !has("crash") || has("crash-lag") {
+		t.Errorf("crash selected: %t, crash-lag selected: %t, error %v", has("crash"), has("crash-lag"), err)
+	}
+}
+
+// TestParallelRunsAreAllRecorded uses a server that does not exist, so that each run ends at once.
+func TestParallelRunsAreAllRecorded(t *testing.T) {
+	dir := t.TempDir()
+	o := options{faults: "f1,f2", endpoint: "direct", release: "confirmed", runs: 3, parallel: 4,
+		server: filepath.Join(dir, "missing"), results: filepath.Join(dir, "results")}
+	records, err := o.runAll(t.Context())
+	saved, readErr := options{show: o.results}.readRecords()
+	if len(records) != 6 || len(saved) != 6 || err != nil || readErr != nil {
+		t.Errorf("%d runs returned (%v) and %d saved (%v), want 6", len(records), err, len(saved), readErr)
 	}
 }
 
@@ -43,6 +68,10 @@ func TestWrongUsage(t *testing.T) {
 		{faults: "f1", endpoint: "nope", release: "confirmed"},
 		{faults: "f1", endpoint: "holdfast", release: "nope"},
 		{faults: "f1", endpoint: "holdfast", release: "confirmed", mode: "nope"},
+		{faults: "f1", endpoint: "holdfast", release: "confirmed", variant: chaos.Variant{Nodes: 1}},
+		{faults: "f1", endpoint: "holdfast", release: "confirmed", variant: chaos.Variant{OnCrash: "nope"}},
+		{faults: "f1", endpoint: "holdfast", release: "confirmed", variant: chaos.Variant{Switchovers: -1}},
+		{faults: "crash-lag", endpoint: "holdfast", release: "confirmed", variant: chaos.Variant{Nodes: 2}},
 	} {
 		if code := o.main(t.Context()); code != 2 {
 			t.Errorf("%+v: exit code %d, want 2", o, code)
@@ -54,7 +83,7 @@ func TestWrongUsage(t *testing.T) {
 // fails if a run has no report.
 func TestSavedResultsCanBeShown(t *testing.T) {
 	o := options{results: filepath.Join(t.TempDir(), "results")}
-	setting := chaos.Setting{Endpoint: "holdfast", Release: "promoted"}
+	setting := chaos.Setting{Variant: chaos.Variant{Nodes: 2}, Endpoint: "holdfast", Release: "promoted"}
 	good := chaos.Record{Setting: setting, Fault: "f1", Seconds: 20, Report: &chaos.Report{Fault: "f1", Acked: 7, WriteGap: time.Second}}
 	for _, r := range []chaos.Record{good, good} {
 		if err := o.appendRecord(r); err != nil {
