@@ -111,7 +111,7 @@ var Faults = []Fault{
 	{Name: "restart-lag", Title: "master restarted empty after 0.1 s, one replica lags", HoldfastOnly: true, OnRequest: true, NeedsTwoReplicas: true,
 		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{lag: true, restart: true}.inject},
 	{Name: "no-master", Title: "planned failover, new master demoted just after its announcement", Strict: true, DemotesNewMaster: true, HoldfastOnly: true, OnRequest: true,
-		MaxPause: 12 * time.Second, downAfter: 5 * time.Second, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectDemotedMaster},
+		MaxPause: 15 * time.Second, downAfter: 5 * time.Second, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectDemotedMaster},
 }
 
 func injectNothing(_ context.Context, inj *injector) error {

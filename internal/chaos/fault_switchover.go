@@ -48,13 +48,10 @@ func injectSwitchovers(ctx context.Context, inj *injector) error {
 	return nil
 }
 
-// injectMeasuredSwitchover performs a switchover as soon as the cluster is healthy. It counts the
-// full copies, and measures how long the other nodes take to follow the new master.
+// injectMeasuredSwitchover performs a switchover as soon as all replicas are in sync. It counts
+// the full copies, and measures how long the other nodes take to follow the new master.
 func injectMeasuredSwitchover(ctx context.Context, inj *injector) error {
-	if err := inj.AwaitReady(ctx); err != nil {
-		return err
-	}
-	old, err := inj.awaitVerifiedMaster(ctx)
+	old, err := inj.awaitRecovery(ctx)
 	if err != nil {
 		return err
 	}
