@@ -167,7 +167,7 @@ sim-faults:
 bench: deps build
 	go run ./internal/bench -holdfast bin/holdfast -json bin/bench.json $(ARGS)
 
-# Injects failures into real clusters, about 17 minutes. See docs/failover-tests.md.
+# Injects failures into real clusters, about 20 minutes. See docs/failover-tests.md.
 chaos: deps build
 	go run ./internal/chaos/cmd -holdfast bin/holdfast -results bin/chaos.jsonl $(ARGS)
 
