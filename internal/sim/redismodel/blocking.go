@@ -204,15 +204,38 @@ func (n *Node) unpause() {
 }
 
 func (c *Conn) clientPause(args []string) string {
-	if len(args) != 4 || !strings.EqualFold(args[3], "write") {
-		return failure("redismodel has only CLIENT PAUSE timeout WRITE")
+	mode := "all"
+	if len(args) == 4 {
+		mode = strings.ToLower(args[3])
 	}
 	d, refusal := parseMilliseconds(args[2])
-	if refusal != "" {
+	switch {
+	case len(args) > 4:
+		return errSyntax
+	case mode != "all" && mode != "write":
+		return failure("CLIENT PAUSE mode must be WRITE or ALL")
+	case refusal != "":
 		return refusal
+	case mode == "write":
+		c.node.PauseWrites(d)
+	default:
+		c.node.pauseAll(d)
 	}
-	c.node.PauseWrites(d)
 	return replyOK
+}
+
+// pauseAll stops the node once it has replied. Like a frozen node, it answers neither Sentinel nor a
+// replica that connects.
+func (n *Node) pauseAll(d time.Duration) {
+	p := n.process
+	n.after(0, func() {
+		n.Freeze()
+		n.net.After(d, func() {
+			if n.process == p {
+				n.Thaw()
+			}
+		})
+	})
 }
 
 func (c *Conn) clientUnpause([]string) string {

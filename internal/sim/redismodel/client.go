@@ -72,10 +72,14 @@ func (c *Conn) clientList(args []string) string {
 	return c.verbatim(text.String())
 }
 
-// clientKill supports the filters ID, TYPE normal, TYPE pubsub, USER and SKIPME.
+// clientKill supports the filters ID, TYPE normal, TYPE pubsub, USER and SKIPME, or TYPE replica alone.
 func (c *Conn) clientKill(args []string) string {
 	if len(args)%2 != 0 {
 		return errSyntax
+	}
+	if len(args) == 4 && strings.EqualFold(args[2], "type") && strings.EqualFold(args[3], "replica") {
+		defer c.node.disconnectReplicas()
+		return integer(len(c.node.replicas))
 	}
 	victims, skipMe := c.node.Conns(), true
 	keep := func(wanted func(*Conn) bool) {

@@ -83,6 +83,20 @@ func (k subscriptionKind) publish(c *Conn, args []string) string {
 	return integer(n.deliver(m))
 }
 
+func (c *Conn) numSub(args []string) string {
+	var reply []string
+	for _, name := range args[2:] {
+		count := 0
+		for _, other := range c.node.subscribed {
+			if slices.Contains(other.subscriptions[channels], name) {
+				count++
+			}
+		}
+		reply = append(reply, bulk(name), integer(count))
+	}
+	return array(reply...)
+}
+
 // deliver sends a message to the node's subscribers, and returns the number of receivers.
 func (n *Node) deliver(m message) (receivers int) {
 	send := func(c *Conn, elements ...string) {

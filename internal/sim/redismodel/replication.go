@@ -64,6 +64,12 @@ func (n *Node) ReplicaAddrs() (addrs []string) {
 	return addrs
 }
 
+// ReplicationIDs returns master_replid and master_replid2, which may be "".
+func (n *Node) ReplicationIDs() [2]string { return [2]string{n.id, n.secondID} }
+
+// FullSyncs returns how many full copies the node's process has been asked for (sync_full).
+func (n *Node) FullSyncs() int64 { return n.fullSyncs }
+
 // SetLag sets the one-way delay of the stream to this node, and of its acknowledgements. What is
 // already on its way keeps its delay, unless the new one is shorter.
 func (n *Node) SetLag(d time.Duration) {

@@ -196,6 +196,39 @@ var scenarios = []struct {
 		s.start(0, Empty)
 		s.describe(0)
 	}},
+	{"demotion before the promotion", 3, func(s *scene) {
+		old, rights := s.dial(0), s.dial(0)
+		s.run(rights, "MULTI", "REPLICAOF <1>", "CONFIG REWRITE", "CLIENT KILL TYPE normal")
+		rights.closeWrite()
+		s.run(old, "SET k 1", "WAIT 2 0")
+		s.awaitSync(1, 0)
+		s.run(old, "REPLICAOF <1>", "SET k 2")
+		s.awaitField(0, "master_link_status", "up") // each is now a replica of the other
+		s.run(s.dial(1), "REPLICAOF NO ONE", "SET k 3")
+		s.awaitSync(0, 1)
+		s.awaitSync(2, 1)
+		s.run(s.dial(2), "GET k")
+		for node := range 3 {
+			s.describe(node)
+		}
+	}},
+	{"subscription as a lease", 2, func(s *scene) {
+		s.kill(0)
+		s.awaitField(1, "master_link_status", "down")
+		s.run(s.dial(1), "CONFIG SET replica-serve-stale-data no")
+		first, second := s.dial(1), s.dial(1)
+		s.run(first, "MULTI", "PUBSUB NUMSUB lease", "SUBSCRIBE lease", "EXEC", "PING")
+		s.run(second, "MULTI", "PUBSUB NUMSUB lease other", "SUBSCRIBE lease", "EXEC")
+		s.run(s.dial(1), "CLIENT KILL TYPE pubsub", "PUBSUB NUMSUB lease", "PUBSUB NUMSUB")
+		s.read(first, 1)
+	}},
+	{"pause of all clients", 2, func(s *scene) {
+		c := s.dial(0)
+		s.run(c, "SET k 1", "WAIT 1 0", "CLIENT PAUSE 1 NONE")
+		s.run(c, "CLIENT KILL TYPE replica", "CLIENT PAUSE 20")
+		s.run(c, "SET k 2", "WAIT 1 0")
+		s.describe(0)
+	}},
 	{"restart from a snapshot", 2, func(s *scene) {
 		s.run(s.dial(0), "SET k 1", "SCRIPT LOAD $get", "WAIT 1 0")
 		s.describe(0)

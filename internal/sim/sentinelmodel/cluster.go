@@ -14,6 +14,7 @@ package sentinelmodel
 
 import (
 	"cmp"
+	"net/netip"
 	"time"
 
 	"holdfast/internal/sim/simnet"
@@ -56,6 +57,8 @@ type Options struct {
 
 	// OnStage is called after each change of f.Stage. It may inject faults.
 	OnStage func(f *Failover)
+	// OnRequest is called when a Sentinel has executed a client's SENTINEL FAILOVER, with its error.
+	OnRequest func(s *Sentinel, client netip.AddrPort, err error)
 }
 
 // Cluster is a group of Sentinels with the nodes that they monitor.

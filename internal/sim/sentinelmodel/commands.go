@@ -41,7 +41,7 @@ func (c *conn) execute(b []byte, args []string) []byte {
 	case name == "INFO":
 		return appendBulk(b, s.info())
 	case name == "SENTINEL" && len(args) > 1:
-		return s.executeSentinel(b, strings.ToUpper(args[1]), args[2:])
+		return c.executeSentinel(b, strings.ToUpper(args[1]), args[2:])
 	}
 	return appendError(b, "ERR unknown command '"+args[0]+"'")
 }
@@ -54,7 +54,8 @@ func (s *Sentinel) info() string {
 	return "redis_version:" + version + "\r\nredis_mode:sentinel\r\nrun_id:" + s.runID + "\r\nsentinel_tilt:" + tilt + "\r\n"
 }
 
-func (s *Sentinel) executeSentinel(b []byte, subcommand string, args []string) []byte {
+func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byte {
+	s := c.sentinel
 	known := len(args) == 1 && args[0] == s.opts.Name
 	switch {
 	case subcommand == "MYID":
@@ -95,7 +96,11 @@ func (s *Sentinel) executeSentinel(b []byte, subcommand string, args []string) [
 		}
 		return fmt.Appendf(b, "+OK %d usable Sentinels. Quorum and failover authorization can be reached\r\n", usable)
 	case "FAILOVER":
-		if err := s.Failover(); err != nil {
+		err := s.Failover()
+		if s.opts.OnRequest != nil {
+			s.opts.OnRequest(s, c.socket.RemoteAddr(), err)
+		}
+		if err != nil {
 			return appendError(b, err.Error())
 		}
 		return append(b, "+OK\r\n"...)
@@ -113,11 +118,11 @@ func (s *Sentinel) appendMaster(b []byte) []byte {
 	if m.pinging {
 		pending = s.since(m.pingingSince)
 	}
-	fields := append(make([]string, 0, 26), "name", s.opts.Name, "ip", m.ip, "port", m.port, "runid", m.runID, "flags", flags,
+	fields := append(make([]string, 0, 28), "name", s.opts.Name, "ip", m.ip, "port", m.port, "runid", m.runID, "flags", flags,
 		"last-ping-sent", millis(pending), "last-ok-ping-reply", millis(s.since(m.repliedAt)),
 		"down-after-milliseconds", millis(s.opts.DownAfter),
 		"role-reported", roleName(m.reportsMaster), "role-reported-time", millis(s.since(m.roleSince)),
-		"config-epoch", strconv.FormatUint(s.configEpoch, 10), "quorum", strconv.Itoa(s.opts.Quorum))
+		"config-epoch", strconv.FormatUint(s.configEpoch, 10), "num-slaves", strconv.Itoa(len(s.instances)-1), "quorum", strconv.Itoa(s.opts.Quorum))
 	if f != nil {
 		fields = append(fields, "failover-state", string(f.state))
 	}

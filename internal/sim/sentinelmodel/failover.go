@@ -71,7 +71,7 @@ var (
 // Failover is SENTINEL FAILOVER, which needs no votes.
 func (s *Sentinel) Failover() error {
 	switch {
-	case !s.responsive():
+	case !s.Responsive():
 		return ErrNoReply
 	case s.failover != nil:
 		return ErrInProgress
@@ -79,6 +79,17 @@ func (s *Sentinel) Failover() error {
 		return ErrNoGoodReplica
 	}
 	s.startFailover(true)
+	return nil
+}
+
+// Leading returns the failover that the Sentinel leads or wants to lead, or nil.
+func (s *Sentinel) Leading() *Failover { return s.failover }
+
+// Choice returns the replica that the Sentinel would select with the records that it has now, or nil.
+func (s *Sentinel) Choice() Node {
+	if in := s.selectReplica(); in != nil {
+		return in.Node
+	}
 	return nil
 }
 

@@ -17,13 +17,13 @@ type peer struct {
 }
 
 func (s *Sentinel) talksTo(other *Sentinel) bool {
-	return s.responsive() && other.responsive() && s.Host.Reaches(other.Host)
+	return s.Responsive() && other.Responsive() && s.Host.Reaches(other.Host)
 }
 
 // monitorPeer does the periodic work for another Sentinel.
 func (s *Sentinel) monitorPeer(p *peer) {
 	other := p.sentinel
-	replies := s.ping(&p.link, s.Host.Reaches(other.Host), other.running, other.responsive())
+	replies := s.ping(&p.link, s.Host.Reaches(other.Host), other.running, other.Responsive())
 	if name := s.updateDown(&p.link, false); name != "" {
 		s.publish(name, s.describePeer(other))
 	}

@@ -76,6 +76,9 @@ func (s *Sentinel) Addr() string { return s.addr }
 // Running reports whether the process exists. It may be frozen.
 func (s *Sentinel) Running() bool { return s.running }
 
+// ConfigEpoch returns the epoch of the last failover that the Sentinel knows.
+func (s *Sentinel) ConfigEpoch() uint64 { return s.configEpoch }
+
 // Start starts a killed Sentinel with its id and configuration.
 func (s *Sentinel) Start() {
 	if s.running {
@@ -107,7 +110,7 @@ func (s *Sentinel) Kill() {
 
 // Freeze is SIGSTOP. The kernel still accepts connections and data.
 func (s *Sentinel) Freeze() {
-	if s.responsive() {
+	if s.Responsive() {
 		s.net.Logf(s.Host.Name, "Sentinel is frozen")
 		s.frozen = true
 		s.timer.Stop()
@@ -127,7 +130,8 @@ func (s *Sentinel) Thaw() {
 	}
 }
 
-func (s *Sentinel) responsive() bool { return s.running && !s.frozen }
+// Responsive reports whether the Sentinel answers commands.
+func (s *Sentinel) Responsive() bool { return s.running && !s.frozen }
 
 func (s *Sentinel) newID() string {
 	return fmt.Sprintf("%016x%016x%08x", s.rand.Uint64(), s.rand.Uint64(), s.rand.Uint32())
@@ -150,12 +154,12 @@ func (s *Sentinel) tick() {
 		s.advanceFailover()
 	}
 	for _, in := range s.instances {
-		if in != s.master && s.responsive() { // OnStage may have stopped the Sentinel
+		if in != s.master && s.Responsive() { // OnStage may have stopped the Sentinel
 			s.monitor(in)
 		}
 	}
 	for _, p := range s.peers {
-		if s.responsive() {
+		if s.Responsive() {
 			s.monitorPeer(p)
 		}
 	}

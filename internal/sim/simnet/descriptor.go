@@ -54,9 +54,14 @@ func (n *Net) file(fd int) *file {
 		return n.files[fd]
 	}
 	n.misuse("descriptor %d is used but not open", fd)
-	s := &Socket{net: n, host: &Host{}, broken: true, closed: true, err: syscall.EBADF}
+	return &file{socket: n.brokenSocket(syscall.EBADF)}
+}
+
+// brokenSocket returns a socket that belongs to no connection.
+func (n *Net) brokenSocket(err syscall.Errno) *Socket {
+	s := &Socket{net: n, host: &Host{}, broken: true, closed: true, err: err}
 	s.peer = s
-	return &file{socket: s}
+	return s
 }
 
 // close closes a descriptor. As on Linux, pollers watch the file until its last descriptor is
@@ -270,10 +275,18 @@ func (l *Listener) Close() {
 	l.closed = true
 	n.wake(l.resume)
 	if s.owners = slices.DeleteFunc(s.owners, func(o *Listener) bool { return o == l }); len(s.owners) == 0 {
-		s.host.StopListening(s.port)
-		delete(s.host.shared, s.port)
-		for _, c := range s.backlog {
-			c.Reset()
-		}
+		s.close()
 	}
+}
+
+func (s *listeningSocket) close() {
+	if s.host.shared[s.port] != s { // its process was killed
+		return
+	}
+	s.host.StopListening(s.port)
+	delete(s.host.shared, s.port)
+	for _, c := range s.backlog {
+		c.Reset()
+	}
+	s.backlog = nil
 }

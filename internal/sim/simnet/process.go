@@ -3,8 +3,10 @@ package simnet
 import (
 	"context"
 	"io"
+	"maps"
 	"net"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -16,7 +18,10 @@ type Process struct {
 	OnWrite func(s *Socket, b []byte)
 	// OnWatch, if set, is called when one of the process's loops begins to watch a socket.
 	OnWatch func(s *Socket)
+	// OnConnWrite, if set, is called after a goroutine has written to a net.Conn.
+	OnConnWrite func(s *Socket, b []byte)
 
+	killed       bool
 	rand         *Rand
 	pollers      []*Poller
 	readersUntil time.Duration
@@ -46,13 +51,40 @@ func (p *Process) StallLoops(d, within time.Duration) {
 // StallReaders keeps the goroutines that wait on a net.Conn from running for d. Timers still fire.
 func (p *Process) StallReaders(d time.Duration) { p.readersUntil = p.Host.Net.Now() + d }
 
+// Kill is SIGKILL for the only process of its host: the kernel closes all its sockets. A goroutine
+// cannot be ended, so the process's descriptors stay open but are broken, and its dials fail. The
+// caller must make the goroutines exit.
+func (p *Process) Kill() {
+	h, n := p.Host, p.Host.Net
+	p.killed = true
+	for _, port := range slices.Sorted(maps.Keys(h.shared)) {
+		h.shared[port].close() // Accept does not fail, or the process would listen again
+	}
+	for _, f := range n.files {
+		if f == nil || f.socket == nil || f.socket.host != h {
+			continue
+		}
+		f.socket.Close()
+		if f.socket = n.brokenSocket(syscall.ECONNRESET); f.conn != nil {
+			f.conn.socket = f.socket
+		}
+		f.ready()
+	}
+}
+
 // Dial is like net.Dialer.DialContext. The address must be numeric.
 func (p *Process) Dial(ctx context.Context, network, address string) (c net.Conn, err error) {
 	n := p.Host.Net
 	done := make(chan struct{}, 1)
 	n.mu.Lock()
+	if p.killed {
+		address = p.Host.Addr(0) // which refuses
+	}
 	cancel := p.Host.Connect(address, func(s *Socket, refused error) {
-		if err = refused; err == nil {
+		if err = refused; err == nil && p.killed {
+			s.Close()
+			err = syscall.ECONNREFUSED
+		} else if err == nil {
 			c = n.newConn(n.open(n.newFile(s)), p)
 		}
 		n.wake(done)
@@ -172,6 +204,9 @@ func (c *conn) Write(b []byte) (total int, err error) {
 	err = c.await("write", &c.writer, func() bool {
 		var n int
 		n, errno = c.socket.Write(b[total:])
+		if p := c.process; n > 0 && p != nil && p.OnConnWrite != nil {
+			p.OnConnWrite(c.socket, b[total:total+n])
+		}
 		total += n
 		return total == len(b) || errno != 0 && errno != syscall.EAGAIN
 	})

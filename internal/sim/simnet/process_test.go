@@ -169,3 +169,24 @@ func TestClosedDescriptorIsMisuse(t *testing.T) {
 		})
 	})
 }
+
+func TestKillClosesSocketsOfProcess(t *testing.T) {
+	withConn(t, func(p *pair, process *Process, c net.Conn) {
+		peer, listenAddr := p.accepted, p.client.Addr(7000)
+		process.OnConnWrite = func(*Socket, []byte) { process.Kill() }
+		p.run(func() {
+			Listen(listenAddr)
+			c.Write([]byte("before"))
+			_, writeErr := c.Write([]byte("after"))
+			_, dialErr := process.Dial(context.Background(), "tcp", serverAddr)
+			p.check(writeErr != nil && dialErr != nil, "Write: %v, Dial: %v", writeErr, dialErr)
+		})
+		var refused error
+		p.server.Connect(listenAddr, func(_ *Socket, err error) { refused = err })
+		p.Sleep(time.Second)
+		got, ended := peer.ReadAll(nil)
+		p.check(string(got) == "before" && ended, "the peer received %q, closed: %t", got, ended)
+		p.check(p.accepted == peer, "the killed process has opened a connection")
+		p.check(refused == syscall.ECONNREFUSED, "connecting to its port: %v", refused)
+	})
+}
