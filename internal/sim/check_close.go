@@ -88,6 +88,9 @@ func (w *world) looksLikeKill(c *client, since time.Duration) bool {
 
 // checkEOF checks a connection that has ended.
 func (w *world) checkEOF(c *client) {
+	if c.closeReason == closedByDeath {
+		return
+	}
 	if c.closeReason == "" && !w.shuttingDown {
 		w.violate("close", "%s is disconnected without a reason", c.name)
 	}

@@ -46,16 +46,29 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 			}
 		}
 		f.spoiled = slices.ContainsFunc(w.failovers, func(other *failover) bool { return other.end != nil })
+		if r := w.requestOf(model); r != nil && !r.switchover { // for Sentinel it is planned, but the master is lost
+			f.spoiled = true
+			w.count("requested failovers")
+		}
 		i, w.failovers = len(w.failovers), append(w.failovers, f)
 		w.hurryClients(250 * ms)
 	}
+	if r := w.requestOf(model); r != nil {
+		w.takeStep(r.by, "the failover is "+model.Stage.String())
+	}
 	switch f := w.failovers[i]; f.Stage {
+	case sentinelmodel.Selected:
+		if do := w.afterSelection; do != nil {
+			w.afterSelection = nil
+			do(model)
+		}
 	case sentinelmodel.Promoted:
 		promoted := f.New.(*node)
 		promoted.term++
 		promoted.masterAt = now
 		f.promotedAt, f.kept = now, promoted.Last()
 		w.checkPromotion(f)
+		w.checkRequestedPromotion(f)
 	case sentinelmodel.Switched:
 		f.switchedAt = now
 		w.count("failovers")

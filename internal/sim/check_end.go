@@ -18,6 +18,9 @@ func (w *world) checkProgress() {
 	n.Logf("world", "no more faults")
 	if !n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) && w.healthy() }) {
 		w.count("clusters that did not recover")
+		if (w.switchovers || w.requests) && !w.healthy() {
+			w.violate("no-master", "the cluster is not healthy three minutes after the last fault")
+		}
 		return
 	}
 	if !n.Await(recoveryTime, w.allServing) {

@@ -81,6 +81,7 @@ func (w *world) checkSend(p *process, cmd *command, to *node) {
 	if cmd.sends > maxQuickSends+int((now-cmd.firstSentAt)/(10*ms)) {
 		w.violate("resend-rate", "%v has been sent %d times in %v", cmd, cmd.sends, now-cmd.firstSentAt)
 	}
+	w.checkNotOutdated(p, cmd, to)
 	if !cmd.writes() || cmd.client.replicaOnly() {
 		return
 	}

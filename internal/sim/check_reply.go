@@ -82,7 +82,7 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 		w.checkBlockedTime(cmd, run)
 	}
 	// holdfast does not remember a script whose bytes it has dropped, or that it first sees during a reload.
-	if cmd.script != "" && frame[0] != '-' && !c.tunnel() && !c.exceedsReplayBytes() && !w.disturbed(reloading, cmd.issuedAt) {
+	if cmd.script != "" && frame[0] != '-' && !c.tunnel() && !c.exceedsReplayBytes() && !w.disturbed(reloading|holdfastDown, cmd.issuedAt) {
 		c.holdfast.scripts[cmd.script] = true
 	}
 	return true

@@ -69,7 +69,9 @@ func (w *world) connect(name string, h *holdfast, listener int, opened func(*cli
 	cfg := h.current.cfg.Listeners[listener]
 	w.apps.Connect(cfg.Address, func(s *simnet.Socket, err error) {
 		if err != nil {
-			if !w.shuttingDown {
+			if h.down {
+				w.net.After(100*ms, func() { w.connect(name, h, listener, opened) })
+			} else if !w.shuttingDown {
 				w.violate("progress", "%s cannot connect: %v", name, err)
 			}
 			return

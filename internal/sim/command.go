@@ -155,6 +155,7 @@ func (w *world) onExecute(e *redismodel.Execution) {
 		cmd = w.commandOf(e.Args[i])
 	}
 	if cmd == nil {
+		w.notePause(e.Args)
 		return
 	}
 	w.executions++

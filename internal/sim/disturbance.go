@@ -34,6 +34,7 @@ const (
 	passwordChanged                   // of a client's user, or of holdfast's
 	demotedByHand                     // REPLICAOF on the master
 	nodeFull                          // maxclients is reached
+	holdfastDown                      // a holdfast is killed, or its new process does not know the master yet
 
 	numCauses = iota
 
@@ -42,7 +43,7 @@ const (
 	// connLost is when a connection to a node may break or be abandoned.
 	connLost = nodeKilled | nodeSilent | connsKilled | demotedByHand | nodeFull
 	// outage is when holdfast may have no master.
-	outage = connLost | failingOver | unsettled | passwordChanged | stalled
+	outage = connLost | failingOver | unsettled | passwordChanged | stalled | holdfastDown
 )
 
 // disturbances records when each cause last applied.

@@ -12,15 +12,18 @@ import (
 	"holdfast/internal/sim/simnet"
 )
 
-// nodeFault records a fault of n that lasts for d, and then calls undo.
+// nodeFault records a fault of n that lasts for d, and then calls undo. n.endFault ends it earlier.
 func (w *world) nodeFault(n *node, c cause, d time.Duration, undo func()) {
 	n.faulty = true
 	end := w.disturb(c)
-	w.net.After(d, func() {
+	var timer *simnet.Timer
+	n.endFault = func() {
+		timer.Stop()
 		undo()
 		n.faulty = false
 		end(w.redis.LoadTime + time.Second)
-	})
+	}
+	timer = w.net.After(d, n.endFault)
 }
 
 func (w *world) injectKill(n *node) bool {
@@ -29,15 +32,7 @@ func (w *world) injectKill(n *node) bool {
 	}
 	d := w.faultLength()
 	data := simnet.Pick(w.rand, redismodel.AppendOnly, redismodel.AppendOnly, redismodel.Snapshot, redismodel.Snapshot, redismodel.Empty)
-	w.net.Logf("fault", "kill %s for %v", n.Host.Name, d)
-	n.Kill()
-	w.nodeFault(n, nodeKilled, d, func() {
-		if data != redismodel.AppendOnly {
-			w.disturb(dataReset)(0)
-		}
-		n.term++
-		n.Start(data)
-	})
+	w.killNode(n, d, data)
 	if w.rand.OneIn(2) && slices.ContainsFunc(w.faults, func(f fault) bool { return f.name == "reload" }) {
 		w.injectAfter(w.rand.Between(0, d), (*world).injectReload)
 	}
@@ -47,6 +42,24 @@ func (w *world) injectKill(n *node) bool {
 		}
 	}
 	return true
+}
+
+// killNode kills n, and starts it again after d.
+func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
+	w.net.Logf("fault", "kill %s for %v", n.Host.Name, d)
+	n.Kill()
+	n.killedAt, n.killedWithIDs = w.net.Now(), n.ReplicationIDs()
+	if n.killedAt-n.StartedAt() < recoveryTime { // its id changes with its first replica, and holdfast may have missed that
+		n.killedWithIDs = [2]string{}
+	}
+	w.nodeFault(n, nodeKilled, d, func() {
+		if data != redismodel.AppendOnly {
+			w.disturb(dataReset)(0)
+		}
+		n.term++
+		n.restartedInTerm = n.term
+		n.Start(data)
+	})
 }
 
 // injectKillDuringLag kills the master while clients have seen writes that no replica has.

@@ -45,7 +45,7 @@ var (
 )
 
 func faultsNamed(names ...string) (named []fault) {
-	all := slices.Concat(harmlessFaults, harmfulFaults)
+	all := slices.Concat(harmlessFaults, harmfulFaults, procedureFaults)
 	for _, name := range names {
 		named = append(named, all[slices.IndexFunc(all, func(f fault) bool { return f.name == name })])
 	}
@@ -104,14 +104,20 @@ func (w *world) injectAfter(d time.Duration, inject func(*world) bool) {
 	})
 }
 
-// startFailover sends SENTINEL FAILOVER. It usually waits for a healthy cluster, as an operator
-// should.
+// startFailover sends SENTINEL FAILOVER, or runs holdfast switchover. It usually waits for a healthy
+// cluster, as an operator should.
 func (w *world) startFailover() {
 	s := simnet.Pick(w.rand, w.sentinels...)
-	if w.cluster.Current() != nil || !s.Running() || !w.healthy() && !w.rand.OneIn(20) || s.Failover() != nil {
+	if w.cluster.Current() != nil || !s.Running() || !w.healthy() && !w.rand.OneIn(20) || w.switchingOver() {
 		return
 	}
-	w.net.Logf("fault", "SENTINEL FAILOVER on %s", s.Host.Name)
+	if w.switchovers && !w.rand.OneIn(5) {
+		w.startSwitchover(w.someHoldfast(), w.rand.OneIn(5))
+	} else if s.Failover() == nil {
+		w.net.Logf("fault", "SENTINEL FAILOVER on %s", s.Host.Name)
+	} else {
+		return
+	}
 	w.hurryClients(300 * ms)
 	if w.faultInFailover || w.rand.OneIn(3) {
 		w.injectSoon(simnet.Pick(w.rand, 20*ms, 100*ms, 400*ms))

@@ -23,9 +23,10 @@ import (
 type holdfast struct {
 	host      *simnet.Host
 	current   *process   // accepts the clients
-	processes []*process // all that have not exited
+	processes []*process // all that have not exited; a killed one stays until the next starts
 	started   int
 	reloading bool
+	down      bool                // its process was killed, and the next one does not listen yet
 	scripts   map[string]bool     // bodies that have run through it
 	acked     map[string]*command // by database and key: the newest write that it has acknowledged
 }
@@ -46,11 +47,16 @@ type process struct {
 	drained chan struct{}
 	running sync.WaitGroup
 
+	killed     bool
+	switchover *switchover              // in progress, or nil
+	sentAt     map[string]time.Duration // by server and request; see noteRequest
+
 	startedAt time.Duration
 	serving   bool
 	changedAt time.Duration // when the View last changed
 
-	firstMaster   string // of its first serving View
+	served        map[nodeTerm]bool // the masters that it or its predecessors have served
+	firstMaster   string            // of its first serving View
 	firstServedAt time.Duration
 	connectedAt   time.Duration // when a loop last got the first connection to the master of a serving View
 	reconnectedAt time.Duration // when it last sent the first command under a serving View
@@ -58,14 +64,20 @@ type process struct {
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
 	h := &holdfast{host: host, scripts: map[string]bool{}, acked: map[string]*command{}}
-	h.current = w.newProcess(h, w.loops)
-	w.net.Go(func() {
-		h.current.create()
-		h.current.startTracker()
-		h.current.startProxy()
-	})
+	w.startProcess(h)
 	w.net.Sleep(ms)
 	return h
+}
+
+// startProcess starts a process without a predecessor.
+func (w *world) startProcess(h *holdfast) {
+	p := w.newProcess(h, w.loops)
+	h.current = p
+	w.net.Go(func() {
+		p.create()
+		p.startTracker()
+		p.startProxy()
+	})
 }
 
 func (w *world) newProcess(h *holdfast, loops int) *process {
@@ -84,9 +96,12 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 		}
 	}
 	h.started++
+	w.liveProcesses++
 	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.onLoopWrite(p, s, b) }
+	p.sentAt, p.served = map[string]time.Duration{}, map[nodeTerm]bool{}
+	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) { w.onConnWrite(p, s, string(b)) }
 	p.sim.OnWatch = func(s *simnet.Socket) {
 		if p.serving && p.connectedAt < p.changedAt && s.RemoteAddr().String() == p.view().Master {
 			p.connectedAt = w.net.Now()
@@ -99,7 +114,9 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 
 // Write adds a line of the process's log to the trace.
 func (p *process) Write(line []byte) (int, error) {
-	p.w.net.Logf(p.name, "%s", strings.TrimSpace(string(line)))
+	if !p.killed {
+		p.w.net.Logf(p.name, "%s", strings.TrimSpace(string(line)))
+	}
 	return len(line), nil
 }
 
@@ -118,10 +135,19 @@ func (p *process) create() {
 		}
 	})
 	p.proxy.Observe(
-		func(err error) { w.net.Do(func() { w.violate("loop-invariant", "%s: %v", p.name, err) }) },
+		func(err error) { p.observe(func() { w.violate("loop-invariant", "%s: %v", p.name, err) }) },
 		func(addr netip.AddrPort, reason string) {
-			w.net.Do(func() { w.checkClose(w.clients[addr.String()], reason) })
+			p.observe(func() { w.checkClose(w.clients[addr.String()], reason) })
 		})
+}
+
+// observe lets a goroutine of p call f, unless p has been killed.
+func (p *process) observe(f func()) {
+	p.w.net.Do(func() {
+		if !p.killed {
+			f()
+		}
+	})
 }
 
 func (p *process) startTracker() {
@@ -129,8 +155,11 @@ func (p *process) startTracker() {
 	p.running.Go(func() {
 		for p.ctx.Err() == nil {
 			v := p.view()
-			p.w.net.Do(func() {
+			p.observe(func() {
 				p.serving, p.changedAt = v.Serving(), p.w.net.Now()
+				if n := p.w.nodeAt(v.Master); p.serving && v.RunID == n.RunID() {
+					p.served[nodeTerm{n, n.term}] = true
+				}
 				if p.serving && p.firstMaster == "" {
 					p.firstMaster, p.firstServedAt = v.Master, p.changedAt
 				}
@@ -160,7 +189,8 @@ func (p *process) stop() {
 	<-p.drained
 	p.cancel()
 	p.running.Wait()
-	p.w.net.Do(func() {
+	p.w.net.Do(func() { p.w.liveProcesses-- })
+	p.observe(func() {
 		p.owner.processes = slices.DeleteFunc(p.owner.processes, func(other *process) bool { return other == p })
 	})
 }
@@ -186,13 +216,13 @@ func (h *holdfast) anyProcess(serving bool) bool {
 // shutDown stops all holdfasts, and checks that they leave nothing behind.
 func (w *world) shutDown() {
 	w.winding, w.shuttingDown = true, true
-	w.net.Await(time.Minute, func() bool { return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return h.reloading }) })
+	w.net.Await(time.Minute, func() bool {
+		return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return h.reloading || h.down })
+	})
 	for _, h := range w.holdfasts {
 		w.net.Go(h.current.stop)
 	}
-	if !w.net.Await(time.Minute, func() bool {
-		return !slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return len(h.processes) > 0 })
-	}) {
+	if !w.net.Await(time.Minute, func() bool { return w.liveProcesses == 0 }) {
 		w.violate("shutdown", "holdfast has not exited a minute after the signal")
 		panic("holdfast does not exit") // its goroutines would keep the simulation running for ever
 	}

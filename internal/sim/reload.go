@@ -4,6 +4,7 @@ package sim
 
 import (
 	"context"
+	"maps"
 	"time"
 
 	"holdfast/internal/sim/simnet"
@@ -18,13 +19,15 @@ const (
 	transferLatency = 200 * time.Microsecond
 )
 
-// reload replaces h's process by a new one, unless a reload is already starting.
+// reload replaces h's process by a new one, unless a reload is already starting, h is down,
+// or a switchover blocks it.
 func (w *world) reload(h *holdfast, loops int) bool {
-	if h.reloading {
+	if h.reloading || h.down || h.current.switchover != nil {
 		return false
 	}
 	h.reloading = true
 	old, successor, end := h.current, w.newProcess(h, loops), w.disturb(reloading)
+	maps.Copy(successor.served, old.served)
 	w.net.Logf(old.name, "reload: starting %s with %d loops", successor.name, loops)
 	w.net.Go(func() {
 		ok := successor.takeOver(old)
@@ -32,6 +35,7 @@ func (w *world) reload(h *holdfast, loops int) bool {
 			if h.reloading = false; ok {
 				h.current = successor
 				w.count("reloads")
+				w.allowStart(successor)
 			}
 			end(2 * time.Second)
 		})

@@ -41,6 +41,9 @@ type settings struct {
 	sections  []string // of holdfast's configuration, as YAML
 	listeners []string // keys of each listener, as YAML
 
+	switchovers bool // most planned failovers use holdfast switchover
+	requests    bool // failover.on_crash: request
+
 	focus           string
 	faults          []fault
 	faultInFailover bool          // each planned failover gets a fault
@@ -77,13 +80,22 @@ func chooseSettings(seed uint64) settings {
 		s.focus = f.name
 		f.apply(&s, r)
 	}
+	s.chooseProcedures(seed)
 	s.sections = []string{
 		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
-		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s}",
-			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s")),
+		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s%s}",
+			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s"), s.onCrash()),
 		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", simnet.Pick(r, "4KiB", "1MiB"), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
 	}
 	return s
+}
+
+// onCrash returns what settings.requests adds to the section failover.
+func (s *settings) onCrash() string {
+	if s.requests {
+		return ", on_crash: request"
+	}
+	return ""
 }
 
 func (s *settings) chooseListener(r *simnet.Rand, mustWrite bool) string {

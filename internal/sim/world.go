@@ -30,12 +30,13 @@ type world struct {
 	rand   *simnet.Rand
 	result Result
 
-	nodes     []*node
-	cluster   *sentinelmodel.Cluster
-	sentinels []*sentinelmodel.Sentinel
-	holdfasts []*holdfast
-	apps      *simnet.Host // where the clients run
-	passwords map[string]string
+	nodes         []*node
+	cluster       *sentinelmodel.Cluster
+	sentinels     []*sentinelmodel.Sentinel
+	holdfasts     []*holdfast
+	liveProcesses int          // whose goroutines have not ended, including killed ones
+	apps          *simnet.Host // where the clients run
+	passwords     map[string]string
 
 	applications []*application
 	clients      map[string]*client // by local address
@@ -43,9 +44,12 @@ type world struct {
 	scanners     map[netip.AddrPort]*tokenScanner
 	executions   int
 	failovers    []*failover
+	sentRequests []*request
 
 	disturbances
-	afterExecution func(*command, *execution) // a fault that waits for a command; may be nil
+	afterExecution func(*command, *execution)    // a fault that waits for a command; may be nil
+	afterStep      func(*process, string)        // likewise for a step of holdfast
+	afterSelection func(*sentinelmodel.Failover) // and for the next selection of a replica
 	minority       minority
 	aloneSince     time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
 	busyUntil      time.Duration // clients hardly pause until then
@@ -57,12 +61,22 @@ type world struct {
 // node is a Redis node with what the checks know about it.
 type node struct {
 	*redismodel.Node
-	term           int           // how often it has been promoted or restarted
-	lag            time.Duration // as a replica
-	faulty         bool          // a fault of this node is in progress
-	followingSince time.Duration // since when it has been receiving its master's writes; never if it is not
-	masterAt       time.Duration // when it was last seen as a master
-	silentSince    time.Duration // the reverse
+	term            int // how often it has been promoted or restarted
+	restartedInTerm int // the term that its last restart began
+	killedAt        time.Duration
+	killedWithIDs   [2]string     // its replication ids then
+	lag             time.Duration // as a replica
+	faulty          bool          // a fault of this node is in progress
+	endFault        func()
+	followingSince  time.Duration // since when it has been receiving its master's writes; never if it is not
+	masterAt        time.Duration // when it was last seen as a master
+	silentSince     time.Duration // the reverse
+}
+
+// nodeTerm is a node between two promotions or restarts.
+type nodeTerm struct {
+	node *node
+	term int
 }
 
 func newWorld(n *simnet.Net, s settings) *world {
@@ -88,7 +102,7 @@ func (w *world) startNodes() {
 	opts.OnExecute = w.onExecute
 	cluster := redismodel.NewCluster(w.net, opts)
 	for i := range w.settings.nodes {
-		n := &node{Node: cluster.AddNode(w.net.AddHost(fmt.Sprint("redis", i+1), fmt.Sprint("10.0.1.", i+1))), followingSince: never}
+		n := &node{Node: cluster.AddNode(w.net.AddHost(fmt.Sprint("redis", i+1), fmt.Sprint("10.0.1.", i+1))), followingSince: never, restartedInTerm: -1}
 		w.nodes = append(w.nodes, n)
 		if i > 0 {
 			n.ReplicaOf(w.nodes[0].Addr())
@@ -123,7 +137,7 @@ func (w *world) startNodes() {
 
 func (w *world) startSentinels() {
 	opts := w.sentinel
-	opts.OnStage = w.onStage
+	opts.OnStage, opts.OnRequest = w.onStage, w.onRequest
 	w.cluster = sentinelmodel.NewCluster(w.net, opts)
 	for _, n := range w.nodes {
 		w.cluster.AddNode(n.Host, n, n.Priority)

@@ -125,7 +125,11 @@ func TestFixedAddsListedSeeds(t *testing.T) {
 		if (err != nil) != wantErr {
 			t.Fatalf("%q: error %v", text, err)
 		}
-		if err == nil && !slices.Equal(slices.Collect(fixed), slices.AppendSeq([]uint64{1, 900000001}, Range(2, lastFixed))) {
+		want := slices.AppendSeq([]uint64{1, 900000001}, Range(2, lastFixed))
+		for seed := uint64(firstWithProcedures); seed <= lastFixedWithProcedures; seed += 2 {
+			want = append(want, seed)
+		}
+		if err == nil && !slices.Equal(slices.Collect(fixed), want) {
 			t.Errorf("%q: got %v", text, slices.Collect(fixed))
 		}
 	}

@@ -13,6 +13,16 @@ import (
 // lastFixed ends the range of "make test", which should take about 30 s on two cores.
 const lastFixed = 400
 
+// The odd seeds from firstWithProcedures on use switchovers and requested failovers. "make test" runs
+// them up to lastFixedWithProcedures.
+const (
+	firstWithProcedures     = 1_000_001
+	lastFixedWithProcedures = 1_000_099
+)
+
+// UsesProcedures reports whether holdfast itself asks for failovers in a seed.
+func UsesProcedures(seed uint64) bool { return seed >= firstWithProcedures && seed%2 == 1 }
+
 // Range returns the seeds from first to last, inclusive.
 func Range(first, last uint64) iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
@@ -21,7 +31,7 @@ func Range(first, last uint64) iter.Seq[uint64] {
 	}
 }
 
-// Fixed returns the seeds of "make test": a range, and those in testdata/seeds.txt.
+// Fixed returns the seeds of "make test": two ranges, and those in testdata/seeds.txt.
 func Fixed(root string) (iter.Seq[uint64], error) {
 	path := filepath.Join(root, "internal/sim/testdata/seeds.txt")
 	text, err := os.ReadFile(path)
@@ -45,6 +55,11 @@ func Fixed(root string) (iter.Seq[uint64], error) {
 	}
 	for seed := range Range(1, lastFixed) {
 		if !slices.Contains(all, seed) {
+			all = append(all, seed)
+		}
+	}
+	for seed := range Range(firstWithProcedures, lastFixedWithProcedures) {
+		if UsesProcedures(seed) && !slices.Contains(all, seed) {
 			all = append(all, seed)
 		}
 	}

@@ -1,0 +1,145 @@
+//go:build sim
+
+package sim
+
+import (
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/sim/simnet"
+)
+
+// request is a SENTINEL FAILOVER that holdfast has sent.
+type request struct {
+	by           *process
+	from         netip.AddrPort
+	at           time.Duration
+	switchover   bool
+	afterRestart bool                    // the master was running as a master
+	failover     *sentinelmodel.Failover // that it has started, or nil
+}
+
+// onConnWrite records what a process writes outside its loops.
+func (w *world) onConnWrite(p *process, s *simnet.Socket, text string) {
+	if strings.Contains(text, "\r\nFAILOVER\r\n") {
+		r := &request{by: p, from: s.LocalAddr(), at: w.net.Now(), switchover: p.switchover != nil && !p.switchover.asked}
+		w.net.Logf(p.name, "sends SENTINEL FAILOVER to %v", s.RemoteAddr())
+		if w.sentRequests = append(w.sentRequests, r); r.switchover {
+			p.switchover.asked = true
+		} else {
+			w.count("requests")
+			r.afterRestart = w.master().Running() && w.master().IsMaster()
+			w.checkRequest(r)
+		}
+	}
+	if w.switchovers || w.requests {
+		w.noteRequest(p, s, text)
+	}
+}
+
+// requestOf returns the request that started a failover, or nil.
+func (w *world) requestOf(f *sentinelmodel.Failover) *request {
+	if i := slices.IndexFunc(w.sentRequests, func(r *request) bool { return r.failover == f }); i >= 0 {
+		return w.sentRequests[i]
+	}
+	return nil
+}
+
+// maxCheckAge is how old holdfast's checks may be when it sends a request.
+const maxCheckAge = time.Second
+
+// checkRequest checks a request after a crash, at the moment when it is sent.
+func (w *world) checkRequest(r *request) {
+	p, master, now := r.by, w.master(), w.net.Now()
+	switch {
+	case !w.requests:
+		w.violate("request", "%s asks for a failover with on_crash: wait", p.name)
+	case r.afterRestart:
+		// After a restart the replicas are about to lose their data, so any of them is better than waiting.
+		if w.findNode(func(n *node) bool { return n.Last() != nil && !master.Has(n.Last()) }) == nil &&
+			now-master.StartedAt() > maxCheckAge+w.redis.LoadTime && !w.disturbed(dataReset|demotedByHand|partitioned|eventsLost, now-2*maxCheckAge-w.redis.SyncDelay) {
+			w.violate("request", "%s asks for a failover, although %s runs and has all data", p.name, master.Host.Name)
+		}
+	default:
+		for _, s := range w.sentinels {
+			choice, _ := s.Choice().(*node)
+			if choice == nil || !s.Responsive() || w.disturbed(partitioned, now-maxCheckAge) {
+				continue
+			}
+			if better := w.betterReplica(master, choice); better != nil && choice.Running() {
+				w.violate("request", "%s asks for a failover while %s would select %s, which lacks writes that %s has", p.name, s.Host.Name, choice.Host.Name, better.Host.Name)
+			}
+		}
+	}
+}
+
+// checkRequestedPromotion checks that a requested failover keeps the writes of all replicas.
+func (w *world) checkRequestedPromotion(f *failover) {
+	r, old, promoted := w.requestOf(f.Failover), f.Old.(*node), f.New.(*node)
+	if r == nil || r.switchover || w.killsSince(r.at) > 1 || w.disturbed(partitioned|replicaFrozen, r.at-maxCheckAge) {
+		return
+	}
+	switch better := w.betterReplica(old, promoted); {
+	case better == nil:
+	case r.afterRestart && w.preferredReplica: // holdfast cannot wait then
+	case (r.afterRestart || old.StartedAt() > r.at) && promoted.ReplicationIDs()[1] != better.ReplicationIDs()[0]:
+		// It has copied the restarted master, or is an earlier master with an offset in another stream.
+	default:
+		w.violate("lost-write", "the requested failover promotes %s, which lacks writes that %s has", promoted.Host.Name, better.Host.Name)
+	}
+}
+
+// betterReplica returns a working replica of master that has writes that n lacks, or nil.
+func (w *world) betterReplica(master, n *node) *node {
+	return w.findNode(func(r *node) bool {
+		return r.MasterAddr() == master.Addr() && r.Responsive() && !r.faulty && r.Last() != nil && !n.Has(r.Last()) && (n.Last() == nil || r.Has(n.Last()))
+	})
+}
+
+// onRequest checks that all holdfasts together make one request for a crash.
+func (w *world) onRequest(s *sentinelmodel.Sentinel, from netip.AddrPort, err error) {
+	i := slices.IndexFunc(w.sentRequests, func(r *request) bool { return r.from == from })
+	if i < 0 { // from a scenario
+		return
+	}
+	r := w.sentRequests[i]
+	for _, earlier := range w.sentRequests {
+		f := earlier.failover
+		if r.switchover || earlier.switchover || f == nil || f.Stage == sentinelmodel.Aborted || f.Epoch <= s.ConfigEpoch() && f != s.Leading() {
+			continue
+		}
+		// The lease ends with its connection, and holdfast may not reach the first leader.
+		if !w.disturbed(partitioned|eventsLost|connsKilled|replicaFrozen|nodeFull, earlier.at-maxCheckAge) && w.killsSince(earlier.at-maxCheckAge) <= 1 {
+			w.violate("second-request", "%s asks %s for a failover %v after %s", r.by.name, s.Host.Name, r.at-earlier.at, earlier.by.name)
+		}
+	}
+	if err == nil {
+		r.failover = s.Leading()
+	}
+}
+
+// checkNotOutdated checks that a command is not sent to a master that has restarted with less data
+// than a replica still has. holdfast can know that only if it has served the master before.
+func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
+	if !w.requests || !to.IsMaster() || to != w.master() || to.term != to.restartedInTerm || !p.served[nodeTerm{to, to.term - 1}] {
+		return
+	}
+	// holdfast recognizes the master's data by its replication ids.
+	if r := w.betterReplica(to, to); r != nil && slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) &&
+		!w.disturbed(partitioned|nodeFull|passwordChanged|replicaFrozen|masterFrozen, to.killedAt) {
+		w.violate("outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
+	}
+}
+
+// notePause records that holdfast has paused a restarted master, which another process may be serving.
+func (w *world) notePause(args []string) {
+	if len(args) == 3 && args[0] == "CLIENT" && args[1] == "PAUSE" {
+		millis, _ := strconv.Atoi(args[2])
+		w.count("pauses of a restarted master")
+		w.disturb(writesPaused)(time.Duration(millis)*ms + time.Second)
+	}
+}

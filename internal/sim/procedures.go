@@ -1,0 +1,145 @@
+//go:build sim
+
+package sim
+
+import (
+	"time"
+
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/seeds"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/sim/simnet"
+)
+
+// The two procedures in which holdfast itself asks for a failover are the switchover and
+// failover.on_crash: request. Only some seeds use them, so that the others keep their meaning.
+
+var procedureFaults = []fault{
+	{"kill holdfast", (*world).injectDeath},
+	{"fail the failover", (*world).injectFailedFailover},
+	{"kill master, one replica lags", (*world).injectKillWithUnequalReplicas},
+	{"restart master at once", (*world).injectQuickRestart},
+	{"leave no master", (*world).injectNoMaster},
+}
+
+// chooseProcedures overrides some settings of a seed that uses the procedures.
+func (s *settings) chooseProcedures(seed uint64) {
+	if !seeds.UsesProcedures(seed) {
+		return
+	}
+	r := simnet.NewRand(seed, "procedures")
+	if s.faults = s.faults[:min(len(s.faults), r.IntN(3))]; r.OneIn(2) {
+		s.faults = append(s.faults, faultsNamed("kill holdfast")...)
+	}
+	if s.switchovers = r.OneIn(2); s.switchovers {
+		s.faultInFailover = r.OneIn(2)
+		if r.OneIn(3) {
+			s.faults = append(s.faults, faultsNamed("fail the failover")...)
+		}
+	}
+	if s.requests = !s.switchovers || r.OneIn(4); !s.requests {
+		return
+	}
+	crashes := faultsNamed("kill master", "kill master, one replica lags", "kill master, one replica lags", "restart master at once", "leave no master")
+	s.faults = append(s.faults, simnet.Pick(r, crashes...), simnet.Pick(r, crashes...))
+	s.nodes, s.holdfasts, s.clients = simnet.Pick(r, 2, 3, 3, 3), 1+r.IntN(3), min(s.clients, 5)
+	s.faultGap, s.failoverGap = simnet.Pick(r, time.Second, 3*time.Second), simnet.Pick(r, 4*time.Second, 20*time.Second)
+	// holdfast does not ask if the Sentinels are about to act. With long periods, their records are old.
+	s.sentinel.DownAfter = simnet.Pick(r, 3*time.Second, 5*time.Second, 8*time.Second, 8*time.Second)
+	s.sentinel.Period, s.sentinel.ConvertAfter = simnet.Pick(r, 200*ms, time.Second, time.Second), simnet.Pick(r, 200*ms, 2*time.Second, 8*time.Second)
+	s.redis.SyncDelay = simnet.Pick(r, 0, 600*ms, 5*time.Second)
+}
+
+// injectFailedFailover kills the leader of the current or the next failover, or the replica that it
+// selects, before the promotion.
+func (w *world) injectFailedFailover() bool {
+	leader, d := w.rand.OneIn(2), w.faultLength()
+	w.whenSelected(func(f *sentinelmodel.Failover) {
+		w.injectAfter(w.rand.Between(0, 50*ms), func(w *world) bool {
+			if leader {
+				return w.killSentinel(f.Leader, d)
+			}
+			return w.injectKill(f.New.(*node))
+		})
+	})
+	return true
+}
+
+// whenSelected calls do once a failover has selected a replica.
+func (w *world) whenSelected(do func(*sentinelmodel.Failover)) {
+	if f := w.cluster.Current(); f != nil && f.Stage == sentinelmodel.Selected {
+		do(f)
+	} else {
+		w.afterSelection = do
+	}
+}
+
+func (w *world) killSentinel(s *sentinelmodel.Sentinel, d time.Duration) bool {
+	if !s.Running() {
+		return false
+	}
+	end := w.disturb(eventsLost)
+	s.Kill()
+	w.net.After(d, func() {
+		s.Start()
+		end(3 * time.Second)
+	})
+	return true
+}
+
+// injectKillWithUnequalReplicas kills the master while one replica lacks writes that the other has,
+// and usually before the Sentinels know that.
+func (w *world) injectKillWithUnequalReplicas() bool {
+	master, slow := w.master(), w.someNode()
+	if !w.healthy() || slow == master || !w.setLag(slow, 400*ms, time.Second) {
+		return w.injectKill(master)
+	}
+	w.hurryClients(400 * ms)
+	w.injectAfter(w.rand.Between(50*ms, 400*ms), func(w *world) bool { return w.injectKill(master) })
+	return true
+}
+
+// injectQuickRestart kills the master, which a supervisor restarts without its newest writes.
+func (w *world) injectQuickRestart() bool {
+	if w.master().faulty {
+		return false
+	}
+	w.killNode(w.master(), simnet.Pick(w.rand, 100*ms, w.rand.Between(0, 300*ms)), simnet.Pick(w.rand, redismodel.Empty, redismodel.Snapshot))
+	return true
+}
+
+// injectNoMaster makes the master a replica of one of its replicas, as a Sentinel with an outdated
+// configuration does. Only a failover ends that.
+func (w *world) injectNoMaster() bool {
+	n := w.master()
+	if !w.healthy() || n.faulty {
+		return false
+	}
+	other := w.findNode(func(other *node) bool { return other != n })
+	w.net.Logf("fault", "make %s a replica of %s", n.Host.Name, other.Host.Name)
+	n.Do(func() {
+		n.ReplicaOf(other.Addr())
+		n.KillClients()
+	})
+	w.disturbUntil(demotedByHand, func() bool { return w.master().IsMaster() })
+	return true
+}
+
+// disturbUntil records that a cause applies until a second after over returns true.
+func (w *world) disturbUntil(c cause, over func() bool) {
+	end := w.disturb(c)
+	w.poll(func() bool {
+		done := over()
+		if done {
+			end(time.Second)
+		}
+		return done
+	})
+}
+
+// poll calls done now and then regularly, until it returns true.
+func (w *world) poll(done func() bool) {
+	if !done() {
+		w.net.After(watchInterval, func() { w.poll(done) })
+	}
+}
