@@ -107,8 +107,8 @@ func (u *upstream) isDrainedFor(s *session) bool {
 	replyDue := p != nil && p.CurrentFullySent()
 	if u.isShared() {
 		// The rest of a partially written command can still be written if the same server process
-		// serves again.
-		return !replyDue && (p == nil || len(p.PartialRemainder()) == 0)
+		// serves again, unless the upstream is draining.
+		return !replyDue && (p == nil || len(p.PartialRemainder()) == 0 || u.state >= upstreamDraining)
 	}
 	return !replyDue && u.state != upstreamSuspended && u.state != upstreamClosedByNode && u.streamMode == streamNone && len(u.in) == 0
 }

@@ -9,6 +9,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/redistest"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/inflight"
 	"holdfast/sentinel"
 )
 
@@ -335,4 +336,16 @@ func TestStrayReplyDoesNotReachNextClient(t *testing.T) {
 	d.doExpect(bulk("d"), "ECHO", "d")
 	c.doExpect(bulk("c"), "ECHO", "c")
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.backends[0].counters.values[statUnexpectedReplies].Store(0) }) // expected here; cleanup would report it
+}
+
+// A draining upstream is never written to again, so waiting for the rest of a command would not end.
+func TestPartlyWrittenCommandLeavesDrainingUpstream(t *testing.T) {
+	s := &session{pending: new(inflight.Queue)}
+	s.pending.Push(inflight.Entry{}, command.Encode("SET", "k", "v"))
+	s.pending.MarkSentShared(5)
+	for state, want := range map[upstreamState]bool{upstreamSuspended: false, upstreamDraining: true} {
+		if u := (&upstream{role: roleShared, state: state}); u.isDrainedFor(s) != want {
+			t.Errorf("state %d: isDrainedFor = %v, want %v", state, !want, want)
+		}
+	}
 }
