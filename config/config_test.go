@@ -158,7 +158,7 @@ listeners:
   - {address: "127.0.0.1:0", master: two, mode: tunnel}
   - {address: "127.0.0.1:0", master: two, redis: {password: "true"}, password: x, tls: {cert_file: testdata/tls.pem, key_file: testdata/tls.pem, client_ca_file: testdata/tls.pem}}
 hold: {max_wait: 0, max_bytes: 1MB}
-failover: {release: promoted, fence_timeout: 1m, require_quorum: true, demote_old_master: true, lineage: require, reissue_blocking: false}
+failover: {release: promoted, fence_timeout: 1m, require_quorum: true, demote_old_master: true, lineage: require, reissue_blocking: false, on_crash: request}
 limits: {max_clients: 7, client_buffer: 65536, replay_bytes: 64KiB, loops: 2}
 drain: {timeout: 0s}
 handover: {linger: 5m}
@@ -214,7 +214,7 @@ log: {level: debug, format: console, slow_commands: 2s}
 			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, Redis: Login{Password: "true"}, Password: "x", TLS: ServerTLS{CertFile: pem, KeyFile: pem, ClientCAFile: pem}},
 		},
 		Hold:     Hold{MaxBytes: 1000000},
-		Failover: Failover{Release: Promoted, FenceTimeout: 60 * second, RequireQuorum: true, DemoteOldMaster: true, Lineage: LineageRequire},
+		Failover: Failover{Release: Promoted, FenceTimeout: 60 * second, RequireQuorum: true, DemoteOldMaster: true, Lineage: LineageRequire, OnCrash: OnCrashRequest},
 		Handover: Handover{Linger: 300 * second},
 		Limits:   Limits{MaxClients: 7, ClientBuffer: 64 << 10, ReplayBytes: 64 << 10, Loops: 2},
 		VIP: []VIP{

@@ -101,6 +101,7 @@ func TestAckAllIncludesReplicasUnknownToSentinels(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 2})
 	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(config.AckAll, testTimeout))
 	env.announceReplicas(c.Nodes[0], c.Nodes[1])
+	awaitReplicasAcked(t, c)
 	eventually(t, "both replicas to be attached", func() bool { return env.tracker.View().AttachedReplicas() == 2 })
 	must(t, c.Nodes[1].Freeze())
 	a := env.dial()

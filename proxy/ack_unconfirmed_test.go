@@ -51,6 +51,7 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 		direct.read()
 		clients[i] = env.dial()
 	}
+	awaitReplicasAcked(t, c)
 	must(t, c.Nodes[1].Freeze())
 	for i, tc := range cases {
 		if tc.send[0] != "MULTI" {
@@ -71,12 +72,25 @@ func TestUnconfirmedReplyWithDataIsDelivered(t *testing.T) {
 	must(t, c.Nodes[1].Thaw())
 }
 
+// awaitReplicasAcked makes all replicas acknowledge an offset. Until then they count as loading.
+func awaitReplicasAcked(t *testing.T, c *redistest.Cluster) {
+	t.Helper()
+	_, err := c.Nodes[0].Do(t.Context(), "PUBLISH", "advance the offset", "")
+	must(t, err)
+	eventually(t, "the replicas to acknowledge", func() bool {
+		_, _ = c.Nodes[0].Do(t.Context(), "WAIT", len(c.Nodes), 10) // asks them to; it never has that many
+		info, err := c.Nodes[0].Do(t.Context(), "INFO", "replication")
+		return err == nil && !strings.Contains(info.(string), ",offset=0,")
+	})
+}
+
 // TestUnconfirmedRepliesBeyondReplayBytes checks that the reply to a command whose bytes were
 // dropped is treated like that of any other.
 func TestUnconfirmedRepliesBeyondReplayBytes(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, 200*time.Millisecond), func(cfg *config.Config) { cfg.Limits.ReplayBytes = 4 << 10 })
 	client, long := env.dial(), strings.Repeat("x", 5<<10)
+	awaitReplicasAcked(t, c)
 	must(t, c.Nodes[1].Freeze())
 	for _, tc := range []struct{ send, want string }{
 		{"RPUSH " + long + " a", "-UNCERTAIN executed"},

@@ -209,7 +209,7 @@ func TestSwitchoverChoosesTheOnlyMaster(t *testing.T) {
 		want          string
 	}{
 		{a, "switchover", exitOK, "master=a&"},
-		{a, "switchover --to 10.0.0.2 --if-local", exitOK, "if_local=true&master=a&timeout=30s&to=10.0.0.2"},
+		{a, "switchover --to 10.0.0.2 --if-local", exitOK, "if_local=true&late_demotion=false&master=a&timeout=30s&to=10.0.0.2"},
 		{a + "," + replicasOfA, "switchover", exitOK, "master=a&"},
 		{replicasOfA, "switchover", exitOK, "master=a&"},
 		{a + "," + b, "switchover b", exitOK, "master=b&"},
