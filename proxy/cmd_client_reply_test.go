@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
 	"holdfast/internal/suite"
 	"holdfast/proxy/command"
 )
@@ -77,10 +76,14 @@ func TestClientReplyMatchesDirectConnection(t *testing.T) {
 						continue // Redis limits its output to a client that is no longer authenticated.
 					}
 					input := login + surround.before + cmd + surround.after
-					for _, n := range []*redistest.Node{direct, proxied} {
-						env.doOnNode(n, "FLUSHALL")
+					// After RESET, Redis' cron may close the unauthenticated client before it has written any reply.
+					want := ""
+					for try := 0; want == "" && try < 5; try++ {
+						env.doOnNode(direct, "FLUSHALL")
+						want = collectReplies(t, direct.Addr, input)
 					}
-					want, got := collectReplies(t, direct.Addr, input), collectReplies(t, env.addr, input)
+					env.doOnNode(proxied, "FLUSHALL")
+					got := collectReplies(t, env.addr, input)
 					if want != got {
 						t.Errorf("%s\n  direct %q\n   proxy %q", truncateForLog(strings.ReplaceAll(input, "\r\n", " ")), truncateForLog(want), truncateForLog(got))
 					}
