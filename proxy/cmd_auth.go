@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"crypto/subtle"
+	"slices"
 	"strings"
 	"sync"
 
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/resp"
 )
 
 // holdfast checks a listener's password the way Redis checks requirepass, with the same replies and
@@ -65,7 +67,7 @@ func (l *loop) handleAuth(s *session, k command.Kind, frame []byte) bool {
 	login, errReply := command.ParseLogin(k, frame)
 	switch {
 	case s.state.Subscribed() && !s.state.RESP3():
-		login.Rest = frame // the server refuses the command anyway
+		login.Rest = s.listener.invalidLogin(k, frame) // the server refuses it before it looks at the arguments
 	case errReply != "":
 		return l.replyToAuth(s, errReply)
 	case login.Given && !s.authenticate(login.User, login.Pass):
@@ -129,8 +131,10 @@ func (u *upstream) handleMissingReply(e *inflight.Entry, frame []byte) bool {
 func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
 	login, errReply := command.ParseLogin(k, frame)
 	switch correct := lis.checkPassword(login.User, login.Pass); {
-	case errReply != "" || !login.Given:
-		return frame
+	case errReply != "":
+		return lis.invalidLogin(k, frame)
+	case !login.Given:
+		return login.Rest
 	case correct && k == command.Auth:
 		return cmdUnwatch // has no effect in EXEC, and its reply is +OK
 	case correct:
@@ -139,10 +143,48 @@ func (lis *listener) rewriteAuthInMulti(k command.Kind, frame []byte) []byte {
 	return cmdWrongPass
 }
 
+// invalidLogin returns an AUTH or HELLO that has no credentials and cannot succeed. If frame is
+// malformed, it gets the same error. frame itself must not be sent, because Redis before 7.2 applies
+// the AUTH option of a HELLO before it refuses a later option.
+func (lis *listener) invalidLogin(k command.Kind, frame []byte) []byte {
+	_, errReply := command.ParseLogin(k, frame)
+	_, option, badOption := strings.Cut(strings.TrimSuffix(errReply, "'\r\n"), "HELLO option '")
+	switch {
+	case k == command.Auth && len(resp.Args(nil, frame)) == 1:
+		return command.Encode("AUTH")
+	case k == command.Auth:
+		return command.Encode("AUTH", "", "", "")
+	case badOption && strings.Contains(option, string(lis.currentPassword())):
+		return command.Encode("HELLO", "2", "(redacted)")
+	case badOption:
+		return command.Encode("HELLO", "2", option)
+	case strings.HasPrefix(errReply, "-NOPROTO"):
+		return command.Encode("HELLO", "0")
+	}
+	return command.Encode("HELLO", "")
+}
+
+// cmdInvalidName is sent in place of a command that mayHideLogin. No server knows it.
+var cmdInvalidName = command.Encode("(invalid name)")
+
+// mayHideLogin reports whether a command, or its start, has a name that is no command, but may
+// contain credentials or be taken for a login. Redis compares names only up to a NUL byte, so it runs
+// "AUTH\x00x" as AUTH whenever both fall into one bucket of its command table.
+func (lis *listener) mayHideLogin(cmd []byte) bool {
+	if lis.cfg.Password == "" {
+		return false
+	}
+	name := resp.Name(cmd)
+	return name == nil || slices.ContainsFunc(name, func(c byte) bool { return c <= ' ' })
+}
+
+func (lis *listener) currentPassword() config.Secret {
+	return config.CurrentLogin(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
+}
+
 // checkPassword reports whether user is "default" and pass is the listener's current password.
 func (lis *listener) checkPassword(user, pass []byte) bool {
-	current := config.CurrentLogin(config.Login{Password: lis.cfg.Password, PasswordFile: lis.cfg.PasswordFile}).Password
-	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(current)) == 1
+	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(lis.currentPassword())) == 1
 }
 
 // watchPasswordFiles watches the files that contain the listener's password and the password for

@@ -144,6 +144,8 @@ func (l *loop) handlePartial(s *session, partial []byte) {
 	case s.in.abort.active():
 		l.abortCommand(s, s.backend.master.route(partial))
 		s.in.partial = partialDiscarded
+	case s.listener.mayHideLogin(partial):
+		l.onProtocolError(s, errInvalidName)
 	default:
 		l.handleLarge(s, partial)
 	}
@@ -151,6 +153,8 @@ func (l *loop) handlePartial(s *session, partial []byte) {
 
 //lint:ignore ST1005 the text is Redis' own
 var errUnauthenticatedBulk = errors.New("Protocol error: unauthenticated bulk length")
+
+var errInvalidName = errors.New("invalid command name")
 
 // handleLarge starts streaming a command that is too large to buffer, or defers it until there is
 // an upstream. A command that changes the connection state is buffered up to limits.replay_bytes,
@@ -212,6 +216,9 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 	if s.in.stalled || s.pending == nil && s.midReply() {
 		s.in.stalled = true
 		return false
+	}
+	if s.listener.mayHideLogin(frame) {
+		frame = cmdInvalidName
 	}
 	r := s.backend.master.route(frame)
 	k := r.Kind
