@@ -17,7 +17,7 @@ func (l *loop) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok 
 	}
 	switch {
 	case k == command.Replication:
-		return true, l.handleSpecial(s, k, frame)
+		return true, l.handleReplication(s, frame)
 	case k == command.Auth && s.listener.cfg.Password != "" && !s.state.InMulti():
 		if s.stallIfPending() {
 			return true, false

@@ -111,7 +111,7 @@ func (l *loop) countInFlight(name string) (n int) {
 // tunnel this is unknown, and the result is false.
 func (s *session) hasCommandInFlight(now instant) bool {
 	p := s.pending
-	if s.upstream == nil || p == nil || !p.CurrentFullySent() {
+	if s.upstream == nil || p == nil || !p.CurrentFullySent() || s.awaitsBackup() {
 		return false
 	}
 	blocked := p.Len() == 1 && now.Sub(s.lastSend.at) > blockedThreshold && s.backend.master.route(p.CurrentCommand()).Blocks

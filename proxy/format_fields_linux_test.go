@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/rdb"
 	"holdfast/proxy/internal/tlsio"
 )
 
@@ -53,6 +54,7 @@ func handoverBlockingFields(s *session) map[any]func() {
 		&s.editExtras().protocolErr:     func() { s.editExtras().protocolErr = errors.New("protocol error") },
 		&s.editExtras().lastEntries:     func() { s.editExtras().lastEntries = &lastEntryLookup{} },
 		&s.editExtras().scripts:         func() { s.editExtras().scripts = &scriptCopies{} },
+		&s.editExtras().backup:          func() { s.editExtras().backup = &rdb.Transfer{} },
 		&s.closure.closing:              func() { s.closure.closing = true },
 		&s.editExtras().handoverRefused: func() { s.editExtras().handoverRefused = true },
 	}

@@ -44,7 +44,7 @@ func viewOf(p *snapshot.Process, current *sentinel.View) *sentinel.View {
 // sessions whose exclusive upstream uses TLS: the TLS state cannot be handed over, and a relay
 // might write to the node after its View is superseded.
 func (s *session) cannotHandOver() bool {
-	if s.listener.tunnel || !s.state.Known() || s.extras().handoverRefused || s.in.abort.multi == multiWithCommands {
+	if s.listener.tunnel || !s.state.Known() || s.extras().handoverRefused || s.extras().backup != nil || s.in.abort.multi == multiWithCommands {
 		return true
 	}
 	u := s.upstream

@@ -29,7 +29,7 @@ func (s *session) encodeReply(r inflight.Reply, now instant) []byte {
 	case inflight.ReplyTooLarge:
 		return fmt.Appendf(nil, "-MASTERDOWN the %s was lost while this command was being sent; it was not executed and is too large to be resent\r\n", s.backend.master.role)
 	case inflight.ReplyReplicationDenied:
-		return []byte("-ERR replication commands are not forwarded by holdfast; connect to the master directly\r\n")
+		return []byte("-ERR replication commands are not forwarded by holdfast, except for backups with redis-cli 6.2 or later; connect to the master directly\r\n")
 	case inflight.ReplyNullExec:
 		if s.state.RESP3() {
 			return []byte("_\r\n")

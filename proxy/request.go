@@ -280,12 +280,6 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 func (l *loop) handleSpecial(s *session, k command.Kind, frame []byte) bool {
 	blocksPipeline := false
 	switch k {
-	case command.Replication:
-		if s.stallIfPending() {
-			return false
-		}
-		l.replySynthetic(s, inflight.ReplyReplicationDenied)
-		return true
 	case command.Auth, command.Hello, command.Reset:
 		// Since 7.2, Redis does not reply to a failed AUTH while other replies are pending, so
 		// these commands must be the only one in flight.

@@ -6,6 +6,7 @@ import (
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
+	"holdfast/proxy/internal/rdb"
 	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/tlsio"
 )
@@ -111,6 +112,7 @@ type extraState struct {
 
 	scripts     *scriptCopies    // the scripts of pending commands whose bytes are not retained, or nil
 	lastEntries *lastEntryLookup // the ids for the $ of an XREAD in flight, until they are applied; or nil
+	backup      *rdb.Transfer    // set once the client has asked for only a snapshot; see handleReplication
 
 	library            string  // the start of a library name that the node has refused; see recordRefusedLibrary
 	replicaWaitEndedAt instant // when a command last stopped waiting for replicas; see endReplicaWait

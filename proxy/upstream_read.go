@@ -63,7 +63,7 @@ func (l *loop) readUpstream(u *upstream) {
 		}
 		if u.isExclusive() && u.session.listener.tunnel {
 			l.replyTunnel(u, l.buf[:n])
-		} else {
+		} else if !l.forwardBackup(u, l.buf[:start+n]) {
 			l.handleReplies(u, l.buf[:start+n], start)
 		}
 		if full {
