@@ -111,7 +111,7 @@ deps:
 		sidekiq:ruby-sidekiq /usr/lib/python3/dist-packages/celery:python3-celery /usr/lib/python3/dist-packages/rq:python3-rq \
 		strace:strace systemd-analyze:systemd
 	if ! internal/redistest/fetch.sh; then
-		echo "some newer servers could not be downloaded; tests will use only the available ones"
+		echo "some servers could not be downloaded; tests will use only the available ones"
 		[ "$${CI:-}" != true ]
 	fi
 	if ! internal/redistest/unpack.sh prometheus promtool prometheus; then

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Fetches current Redis and Valkey servers for the tests: from newer suites of Debian
+# Fetches Redis and Valkey servers for the tests: from other suites of Debian
 # than this machine's, so each has the libraries that it needs beside it. Nothing is
 # installed, and no root is needed. ~/.cache/holdfast/servers/bin/valkey-9 is then a
-# program like any redis-server.
+# program like any redis-server. Versions that Debian lacks come from conda-forge.
 #
 # The mirror is the one that this machine's apt uses; where that is not Debian's,
 # DEBIAN_MIRROR names one (and Debian's keys are in the package debian-archive-keyring).
@@ -15,7 +15,7 @@ debian() {
 	local suite=$1 name package from missing=()
 	shift
 	for name; do
-		[ -x "$servers/bin/$name" ] || missing+=("$name")
+		[ -x "$bin/$name" ] || missing+=("$name")
 	done
 	[ ${#missing[@]} != 0 ] || return 0
 	echo "fetching ${missing[*]} from Debian $suite"
@@ -32,7 +32,7 @@ debian() {
 		dpkg -x "$package" "$work/$suite/root"
 	done
 	for name in "${missing[@]}"; do
-		keep "$name" "$work/$suite/root/usr"
+		keep "$name" "$work/$suite/root"
 	done
 }
 
@@ -50,21 +50,36 @@ mirror() {
 	echo "${found%%$'\n'*}"
 }
 
-# keep NAME USR puts a server where it stays, with its loader and the libraries that
+# keep NAME ROOT puts a server where it stays, with its loader and the libraries that
 # the loader finds for it. The program in bin comes last: what it needs is there.
 keep() {
-	local program=${1%-*}-server lib="$servers/lib/$1" libc loader
+	local program=${1%-*}-server lib="$servers/lib/$1" libc loader argv0=
 	libc=$(dirname "$(find "$2" -name libc.so.6)")
-	loader=$(find "$2" -name 'ld-linux*.so.*' | head -n 1)
+	loader=$(find "$libc" -name 'ld-linux*.so.*' | head -n 1)
+	if grep -qF -- --argv0 "$loader"; then argv0="--argv0 $program"; fi # since glibc 2.33
 	rm -rf "$lib"
-	mkdir -p "$lib" "$servers/bin"
-	"$loader" --library-path "$libc" --list "$2/bin/$program" | awk '$2 == "=>" { print $3 }' | xargs cp -Lt "$lib"
-	cp -L "$loader" "$2/bin/$program" "$lib"
-	printf '#!/bin/sh\nexec "%s" --library-path "%s" --argv0 %s "%s" "$@"\n' \
-		"$lib/${loader##*/}" "$lib" "$program" "$lib/$program" >"$lib/start"
+	mkdir -p "$lib" "$bin"
+	"$loader" --library-path "$libc:$2/usr/lib/${libc##*/}" --list "$2/usr/bin/$program" | awk '$2 == "=>" { print $3 }' | xargs cp -Lt "$lib"
+	cp -L "$loader" "$2/usr/bin/$program" "$lib"
+	printf '#!/bin/sh\nexec "%s" --library-path "%s" %s "%s" "$@"\n' \
+		"$lib/${loader##*/}" "$lib" "$argv0" "$lib/$program" >"$lib/start"
 	chmod 755 "$lib/start"
 	"$lib/start" --version | grep -F " v=${1##*-}." || { echo "that is no $1" >&2; return 1; }
-	mv "$lib/start" "$servers/bin/$1"
+	mv "$lib/start" "$bin/$1"
+}
+
+# conda VERSION fetches Redis 6.2.6 as redis-6.2.
+conda() {
+	local name=redis-${1%.*}
+	[ ! -x "$bin/$name" ] || return 0
+	command -v micromamba >/dev/null || { echo "install micromamba to fetch $name" >&2; return 1; }
+	echo "fetching $name from conda-forge"
+	rm -rf "${servers:?}/lib/$name"
+	micromamba create --quiet --yes --always-copy --root-prefix "$work/conda" --prefix "$servers/lib/$name" \
+		--override-channels --channel conda-forge "redis-server=$1"
+	"$servers/lib/$name/bin/redis-server" --version
+	mkdir -p "$bin"
+	ln -sf "$servers/lib/$name/bin/redis-server" "$bin/$name"
 }
 
 mkdir -p "$servers"
@@ -74,5 +89,12 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work" # apt downloads as a user of its own
 
+bin=$servers/bin
 debian forky redis-8 valkey-9
 debian trixie valkey-8
+
+# Only the tests that name these servers use them.
+bin=$servers/extra
+debian bullseye redis-6.0
+conda 6.2.6
+conda 8.8.0

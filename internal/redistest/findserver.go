@@ -20,7 +20,7 @@ var errNoServer = errors.New("neither redis-server nor valkey-server is in PATH"
 const ServerUsage = "the `server` to run: redis-8, valkey-8 or valkey-9 (fetched by make deps), or a binary (default: redis-server)"
 
 // FindServer returns the path of a server binary. name is a path, a binary in PATH or a server that
-// "make deps" has fetched: redis-8, valkey-8 or valkey-9. An empty name selects
+// "make deps" has fetched: redis-8, valkey-8, valkey-9 or an extra server. An empty name selects
 // $HOLDFAST_TEST_SERVER if it is set, and otherwise the installed server.
 func FindServer(name string) (path string, err error) {
 	if name == "" {
@@ -29,13 +29,33 @@ func FindServer(name string) (path string, err error) {
 	if name == "" {
 		return "", errNoServer
 	}
-	if path, err = exec.LookPath(filepath.Join(fetchedServersDir(), name)); err == nil {
-		return path, nil
+	for _, dir := range []string{"bin", "extra"} {
+		if path, err = exec.LookPath(filepath.Join(fetchedServersDir(dir), name)); err == nil {
+			return path, nil
+		}
 	}
 	if path, err = exec.LookPath(name); err != nil {
 		return "", fmt.Errorf("redis server: %w (make deps fetches redis-8, valkey-8 and valkey-9)", err)
 	}
 	return path, nil
+}
+
+// The extra servers. "make deps" fetches them, but AvailableServers leaves them out.
+const (
+	Redis60 = "redis-6.0" // the oldest in Debian's current suites and in conda-forge
+	Redis62 = "redis-6.2"
+	Redis88 = "redis-8.8"
+)
+
+// RequireServer returns name, an extra server, for use in Options.Server. It skips the test unless
+// it runs in the full suite, and calls SkipOrFail if the server has not been fetched.
+func RequireServer(tb testing.TB, name string) string {
+	tb.Helper()
+	suite.FullOnly(tb, "needs "+name)
+	if _, err := FindServer(name); err != nil {
+		SkipOrFail(tb, name+" is missing; make deps fetches it")
+	}
+	return name
 }
 
 // installedServer returns the name of the server in PATH, or "" if there is none.
@@ -48,13 +68,13 @@ func installedServer() string {
 	return ""
 }
 
-// fetchedServersDir returns the directory in which fetch.sh puts the server binaries.
-func fetchedServersDir() string {
+// fetchedServersDir returns a directory in which fetch.sh puts server binaries.
+func fetchedServersDir(name string) string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		return "" // without a cache directory, nothing can have been fetched
 	}
-	return filepath.Join(cache, "holdfast", "servers", "bin")
+	return filepath.Join(cache, "holdfast", "servers", name)
 }
 
 // AvailableServers returns the names of the installed server and of those that "make deps" has
@@ -70,7 +90,7 @@ func AvailableServers(tb testing.TB) []string {
 	if installed := installedServer(); installed != "" {
 		names = append(names, installed)
 	}
-	entries, _ := os.ReadDir(fetchedServersDir()) // sorted; the directory is missing if nothing was fetched
+	entries, _ := os.ReadDir(fetchedServersDir("bin")) // sorted; the directory is missing if nothing was fetched
 	for _, e := range entries {
 		names = append(names, e.Name())
 	}

@@ -8,8 +8,12 @@ import (
 
 // Every available server must work as master, replica and Sentinel.
 func TestEveryAvailableServerFailsOver(t *testing.T) {
-	for _, server := range AvailableServers(t) {
+	extra := []string{Redis60, Redis62, Redis88}
+	for _, server := range append(AvailableServers(t), extra...) {
 		t.Run(server, func(t *testing.T) {
+			if slices.Contains(extra, server) {
+				RequireServer(t, server)
+			}
 			t.Parallel()
 			ctx := timeoutContext(t, failoverTestTimeout)
 			c := New(t, Options{Server: server, Replicas: 1, Sentinels: 1})
