@@ -164,11 +164,10 @@ const (
 	unblockRefused   unblockState = 2 // CLIENT UNBLOCK failed, so the client cannot migrate while it is blocked
 )
 
-// unblockTarget is a master and the login used to send it CLIENT UNBLOCK. That is holdfast's login
-// if it has one, and the client's otherwise.
+// unblockTarget is a master and the logins for sending it CLIENT UNBLOCK.
 type unblockTarget struct {
-	view  *sentinel.View
-	login config.Login
+	view        *sentinel.View
+	own, client config.Login
 }
 
 // unblockBatch contains the CLIENT UNBLOCK commands for one unblockTarget.
@@ -186,10 +185,7 @@ func (l *loop) unblockClients() {
 	}
 	batches := map[unblockTarget]*unblockBatch{}
 	for _, s := range blocked {
-		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.redisLogin)}
-		if target.login.Password == "" {
-			target.login = s.listener.newReplayPlan(s.state.Identity(), nil).Login
-		}
+		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.redisLogin), s.listener.newReplayPlan(s.state.Identity(), nil).Login}
 		if batches[target] == nil {
 			batches[target] = &unblockBatch{}
 		}
@@ -200,7 +196,10 @@ func (l *loop) unblockClients() {
 	l.proxy.running.Go(func() {
 		var refused, notBlocked []*upstream
 		for target, batch := range batches {
-			replies, err := l.proxy.sendUnblock(target, batch.commands)
+			replies, err := l.proxy.sendUnblock(target.view, target.own, batch.commands)
+			if err != nil && target.client != target.own {
+				replies, err = l.proxy.sendUnblock(target.view, target.client, batch.commands)
+			}
 			if err != nil {
 				refused = append(refused, batch.upstreams...)
 			}
@@ -227,8 +226,8 @@ func (l *loop) unblockClients() {
 
 // sendUnblock sends the commands to a master and returns the replies. It also returns an error if
 // the first command was refused.
-func (p *Proxy) sendUnblock(target unblockTarget, commands [][]string) ([]node.Reply, error) {
-	conn, err := p.nodes.Connect(context.Background(), target.view.Master, target.login, p.nodeTimeout)
+func (p *Proxy) sendUnblock(v *sentinel.View, login config.Login, commands [][]string) ([]node.Reply, error) {
+	conn, err := p.nodes.Connect(context.Background(), v.Master, login, p.nodeTimeout)
 	if err != nil {
 		return nil, err
 	}

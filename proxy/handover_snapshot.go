@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
@@ -264,6 +265,9 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	if pending != nil {
 		lis.master.markForInspection(pending)
 		lis.master.identifyCommands(pending)
+		if lis.master.role == config.RoleMaster && !s.state.InMulti() {
+			pending.AssumeReissued(lis.master.server.Table())
+		}
 		s.stopwatch.answered -= uint32(pending.NumClientCommands())
 		s.backend.counters.add(statTakenOver, pending.NumClientCommands())
 	}

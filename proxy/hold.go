@@ -143,6 +143,9 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 			e.Answer(e.Reply())
 		case e.IsInternal():
 			s.pending.MarkSent(len(s.pending.Unsent()))
+		case e.MayHaveRun:
+			s.recordAborted(e.Kind, e.HasArg())
+			e.Answer(inflight.ReplyUncertain)
 		default:
 			s.recordAborted(e.Kind, e.HasArg())
 			e.Answer(reply)

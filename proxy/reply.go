@@ -55,6 +55,9 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	}
 	l.recordReply(s, frame)
 	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // must be decided before an EXEC clears the transaction state
+	if e.MayHaveRun && s.out.replyEffect == command.ResultEmpty {
+		s.out.replyEffect = command.ResultTaken // no error may say that it changed nothing
+	}
 	if s.listener.cfg.MaxUnreplicated > 0 && s.isReplicatedWrite(frame) {
 		s.ackTracker().RecordWrite(l.now.Time())
 	}
@@ -109,6 +112,10 @@ func (l *loop) processSpecialReply(u *upstream, e *inflight.Entry, typ byte, fra
 		return false
 	}
 	if typ == '-' && l.handleRefusal(u, frame) {
+		return false
+	}
+	if typ == '-' && e.MayHaveRun && command.ClassifyRefusal(frame) != command.RefusalNone {
+		e.Answer(inflight.ReplyUncertain) // the refusal says nothing about the earlier master
 		return false
 	}
 	if s.state.InMulti() && string(frame) == "+QUEUED\r\n" {

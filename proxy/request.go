@@ -194,7 +194,9 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 			s.copyScript(uint32(s.stats.commands), partial)
 		}
 		s.backend.master.server.Scripts.Use(command.CalledSHA(partial))
-		s.pending.MarkStreamed(r.Worded)
+		if s.pending.MarkStreamed(r.Worded); s.waitsAtNode(&r) {
+			s.pending.Last().Flags |= inflight.BlocksPipeline
+		}
 		s.pending.Last().WriteClass = s.backend.master.server.Table().ClassifyWrite(partial)
 		s.in.recordIfBlocking(&r, s.stats.commands)
 		s.recordRouted(&r)
@@ -273,7 +275,16 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 	if s.in.recordIfBlocking(&r, s.stats.commands); r.Pin == command.PinBlocking {
 		s.stopwatch.skipBlocking(s.stats.commands)
 	}
+	if s.waitsAtNode(&r) {
+		s.stallIfPending()
+	}
 	return true
+}
+
+// waitsAtNode reports whether a command may wait for data or for replicas. Nothing is sent behind it,
+// because after a failover it would be unknown whether that has run.
+func (s *session) waitsAtNode(r *command.Route) bool {
+	return (r.Blocks && r.Pin != command.PinNone || r.Kind == command.Wait) && !s.state.InMulti()
 }
 
 // handleSpecial is the part of handleCommand for commands whose kind is not command.Plain.

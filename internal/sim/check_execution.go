@@ -23,7 +23,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		w.violate("abandoned-write", "%v took an element %v after its client left", cmd, run.at-cmd.client.closedAt)
 	case cmd.client.replicaOnly() && run.Entry != nil && !w.disturbed(demotedByHand, cmd.issuedAt):
 		w.violate("routing", "%v was applied on a listener with role: replica", cmd)
-	case cmd.mayRepeat(), cmd.ranLateOnOldMaster(run):
+	case cmd.mayRepeat() && cmd.outcome != notExecuted:
 	case cmd.applied() > 1:
 		w.violate("write-twice", "%v ran twice", cmd)
 	case cmd.outcome == notExecuted:
@@ -41,14 +41,6 @@ func (cmd *command) mayRepeat() bool {
 	return cmd.kind == kindPop && cmd.client.holdfast.current.cfg.Failover.ReissueBlocking && cmd.sends > 1
 }
 
-// ranLateOnOldMaster reports whether a blocking command was refused while it waited to be sent again,
-// and the silent master that had it ran it afterwards.
-func (cmd *command) ranLateOnOldMaster(run *execution) bool {
-	c := cmd.client
-	return cmd.kind == kindPop && c.holdfast.current.cfg.Failover.ReissueBlocking && cmd.applied() == 1 &&
-		cmd.sentAt < c.lastReplyAt && run.node != c.w.master() && c.w.disturbed(nodeSilent, cmd.sentAt)
-}
-
 // applied returns how often a write has had an effect.
 func (cmd *command) applied() (count int) {
 	for _, run := range cmd.runs {
@@ -62,7 +54,7 @@ func (cmd *command) applied() (count int) {
 // checkNotExecuted records that the client was told that cmd did not run.
 func (w *world) checkNotExecuted(cmd *command) {
 	cmd.outcome = notExecuted
-	if cmd.writes() && cmd.applied() > 0 && !(cmd.kind == kindPop && cmd.client.holdfast.current.cfg.Failover.ReissueBlocking) {
+	if cmd.writes() && cmd.applied() > 0 {
 		w.violate("refused-write-ran", "%v was refused, but it ran", cmd)
 	}
 }

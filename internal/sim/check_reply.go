@@ -239,6 +239,8 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return false
 	case strings.Contains(frame, "executed, but"):
 		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
+	case cmd.kind == kindPop && because(outage) && (w.net.Now()-c.busySince >= c.maxWait() || c.unansweredBytes() > int(cfg.Hold.MaxBytes) || because(writesPaused)):
+		return true // a master had it, and holdfast has stopped waiting for the next one
 	case cmd.kind == kindRead && !cmd.queued() && resendable, cmd.kind == kindPop && cfg.Failover.ReissueBlocking && resendable && len(cmd.runs) == 0 && !c.left:
 		return false
 	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
@@ -253,7 +255,7 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return true // holdfast refused the client's held commands, and left its connection
 	}
 	// A planned failover interrupts only commands that the old master has not answered in time.
-	return because(failingOver|unsettled) && (c.blockedAt >= c.busySince || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
+	return because(failingOver|unsettled) && (cmd.blocks() || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
 }
 
 // ranBehindRefusal reports whether cmd, or its transaction, ran although the master had refused an

@@ -18,6 +18,7 @@ type Entry struct {
 	Inspect    bool               // the reply may contain a cursor or a role; not handed over
 	Observe    bool               // a successful reply shows something new about the node; not handed over
 	WriteClass command.WriteClass // set if the bytes are not retained; not handed over
+	MayHaveRun bool               // it writes, and is sent again although a node may have executed it; see AssumeReissued
 	ID         command.ID         // for statistics; not handed over
 }
 

@@ -81,3 +81,11 @@ func (q *Queue) Check(shared bool) (repliesDue int, err error) {
 	}
 	return repliesDue, nil
 }
+
+// AssumeReissued sets MayHaveRun on the blocking writes of an imported Queue, because the handover
+// format does not say whether an earlier master had them.
+func (q *Queue) AssumeReissued(t *command.Table) {
+	for e, cmd := range q.All() {
+		e.MayHaveRun = e.Kind == command.Plain && t.Reissue(cmd, 0) != nil && !e.ChangesNothing(cmd, t)
+	}
+}

@@ -86,6 +86,7 @@ func (r *Recovery) apply(next *Queue, e Entry, cmd []byte, ev Evidence, waited t
 		if reissued := ev.Table.Reissue(cmd, waited); fate == Reissue && reissued != nil {
 			cmd = reissued
 		}
+		e.MayHaveRun = e.MayHaveRun || fate == Reissue && !ev.Refused && !ev.Replica && !e.ChangesNothing(cmd, ev.Table)
 		r.Resent++
 		next.Push(e, cmd)
 		return
