@@ -16,6 +16,8 @@ func (s *session) encodeReply(r inflight.Reply, now instant) []byte {
 	switch r {
 	case inflight.ReplyUncertain:
 		return fmt.Appendf(nil, "-UNCERTAIN the connection to the %s was lost after this command was sent; it may or may not have been applied\r\n", s.backend.master.role)
+	case inflight.ReplyTooSlow:
+		return fmt.Appendf(nil, "-UNCERTAIN the %s stopped answering, possibly because this command is slow; it is not sent to another node\r\n", s.backend.master.role)
 	case inflight.ReplyStaleMaster:
 		return []byte("-UNCERTAIN the master answered this command when a new master may already have been promoted; its effects may be lost\r\n")
 	case inflight.ReplyHoldExpired:
@@ -72,7 +74,7 @@ func holdExpiredError(s *session, now instant) []byte {
 // refuseReasonOf returns the reason under which a reply is counted.
 func refuseReasonOf(r inflight.Reply) refuseReason {
 	switch r {
-	case inflight.ReplyUncertain, inflight.ReplyStaleMaster:
+	case inflight.ReplyUncertain, inflight.ReplyStaleMaster, inflight.ReplyTooSlow:
 		return refusedUncertain
 	case inflight.ReplyHoldExpired, inflight.ReplyPipelineAborted:
 		return refusedExpired

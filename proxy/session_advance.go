@@ -127,6 +127,8 @@ func (l *loop) onDeadline(s *session) {
 		l.closeSession(s, closePartialReply) // only that node can complete the reply, and it may never do so
 	case u != nil && u.state == upstreamClosedByNode:
 		l.closeOrReconnect(u)
+	case s.awaitsFormerReplica() && l.now.Sub(u.silentSince()) >= l.waitTimeout(s):
+		l.leaveUpstream(s)
 	case s.phase == phaseWaiting && (s.pending != nil || s.in.hasMore() || s.listener.tunnel || s.state.ReceivesPushes()):
 		l.tryAttach(s)
 	case s.phase == phaseWaiting: // the command that needed an upstream has expired

@@ -46,6 +46,8 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 		return waitRetry, l.now
 	case u != nil && u.state == upstreamClosedByNode:
 		return waitCloseCause, l.now
+	case s.awaitsFormerReplica():
+		return waitReplies, l.now
 	case u != nil && u.state >= upstreamDraining && s.backend.view.Serving() && p.CurrentFullySent():
 		return waitReplies, 0 // it gets a new upstream after them
 	case l.pendingAwaitReplicas(s), p == nil && l.nextCommandAwaitsReplicas(s):

@@ -53,6 +53,23 @@ func (u *upstream) isBlackholed(since instant) bool {
 	return sys.Retransmits(u.fd) >= maxTCPRetransmits && u.backend.master.tracker.VerifiedSince(u.view, since.Add(time.Second).Time())
 }
 
+// slowCommandThreshold is how long a command must be unanswered before it may be why its node was lost.
+const slowCommandThreshold = 250 * time.Millisecond
+
+// silentSince returns since when an upstream that expects replies has had none.
+func (u *upstream) silentSince() instant { return max(u.lastProgressAt, u.lastReadAt) }
+
+// isNodeSilent reports whether an upstream is given up because its node has stopped answering, and
+// not because only this connection is blocked or blackholed.
+func (u *upstream) isNodeSilent(now instant) bool {
+	return !u.usable() && now.Sub(u.silentSince()) >= slowCommandThreshold && !u.isBlackholed(u.silentSince())
+}
+
+// mayHaveSilencedNode reports whether an attached session has a slow read in flight.
+func (s *session) mayHaveSilencedNode() bool {
+	return s.pending.MayHaveSilenced(s.upstream.view.Master, s.backend.master.server.Table())
+}
+
 // isIdle reports whether no session uses the upstream.
 func (sh *sharedState) isIdle() bool { return len(sh.members) == 0 && sh.replyOrder.empty() }
 
@@ -176,7 +193,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 		sh.reroutedAllAt = u.lastProgressAt // no session joins a stalled upstream
 	}
 	for _, s := range sh.activeSessions(u) {
-		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.server.Table()) {
+		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.server.Table()) || !onlyThisConn && s.mayHaveSilencedNode() {
 			continue
 		}
 		l.recoverAndDetach(s)

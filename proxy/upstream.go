@@ -36,7 +36,7 @@ type upstream struct {
 	state          upstreamState
 	closedAt       instant       // when the node closed it; see upstreamClosedByNode
 	lastReadAt     instant       // when the node last sent anything
-	lastProgressAt instant       // roleShared and roleReplica: when the last reply arrived, or the first command was written after an idle period
+	lastProgressAt instant       // when the first command was written after an idle period or, except with roleExclusive, the last reply arrived
 	writeErr       syscall.Errno // why it can no longer be written to
 
 	writeBlocked   bool // the socket's send buffer is full

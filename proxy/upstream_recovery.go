@@ -142,9 +142,14 @@ func (l *loop) recoverSession(s *session) closeReason {
 func (l *loop) rebuildPending(s *session) {
 	l.recordUnanswered(s)
 	m, rebuilt := s.backend.master, popOrNew(&l.buffers.pending)
+	node, silent := "", false
+	if u := s.upstream; u != nil {
+		node, silent = u.view.Master, u.isNodeSilent(l.now)
+	}
 	result := s.pending.Recover(rebuilt, inflight.Loss{
 		Evidence: inflight.Evidence{
 			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
+			Node: node, Silent: silent,
 			Exhausted: s.wait.retry.failures > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),

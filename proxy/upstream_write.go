@@ -61,6 +61,9 @@ func (l *loop) flush(s *session) {
 		l.enqueueWriter(s, u)
 		return
 	}
+	if !p.CurrentFullySent() {
+		u.lastProgressAt = l.now
+	}
 	for !u.writeBlocked && (len(p.Unsent()) > 0 || u.tls.HasUnsent()) {
 		n, ok := l.submit(u, p.Unsent())
 		if !ok {

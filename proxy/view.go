@@ -103,6 +103,8 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 		l.closeOrReconnect(u)
 	case u.resumeIfSameMaster(v):
 		l.flush(s)
+	case s.awaitsReplica() && s.mayHaveSilencedNode():
+		u.setState(upstreamDraining) // see awaitsFormerReplica
 	case v.Serving() && u.isShared(), !v.Serving() && !s.listener.tunnel && s.awaitsReplica():
 		l.leaveUpstream(s)
 	case v.Serving():
@@ -141,4 +143,10 @@ func otherMaster(a, b *sentinel.View) bool {
 // hold.max_wait.
 func (s *session) awaitsReplica() bool {
 	return s.backend.master.role == config.RoleReplica && s.pending != nil && !s.midReply()
+}
+
+// awaitsFormerReplica reports whether a slow read has stayed on a replica that no longer serves. It
+// would block the next replica too, so the client waits for this one, for up to hold.max_wait.
+func (s *session) awaitsFormerReplica() bool {
+	return s.awaitsReplica() && s.upstream != nil && s.upstream.view != s.backend.view && s.pending.CurrentFullySent()
 }

@@ -20,6 +20,8 @@ type Entry struct {
 	WriteClass command.WriteClass // set if the bytes are not retained; not handed over
 	MayHaveRun bool               // it writes, and is sent again although a node may have executed it; see AssumeReissued
 	ID         command.ID         // for statistics; not handed over
+
+	unansweredBy nodeHash // the first node that got the command and did not answer it, or 0; not handed over
 }
 
 // Flags describe an Entry.
@@ -98,6 +100,7 @@ const (
 	ReplyUnreplicated       Reply = 15 // a write while the master has too few replicas
 	ReplyStateTooLarge      Reply = 16 // a command that would have to be replayed, but exceeds limits.replay_bytes
 	ReplyPipelineAborted    Reply = 17 // the rest of a pipeline or transaction whose start exceeded hold.max_wait
+	ReplyTooSlow            Reply = 18 // it may be why the node is silent; handed over as ReplyUncertain
 )
 
 // IsValidWait reports whether the server will accept the arguments of a WAIT or WAITAOF.

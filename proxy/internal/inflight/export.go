@@ -21,7 +21,11 @@ func (q *Queue) Export() (x Exported) {
 		return x
 	}
 	for e := range q.All() {
-		x.Entries = append(x.Entries, [4]uint32{e.size, uint32(e.arg), uint32(e.Kind), uint32(e.Flags)})
+		arg := e.arg
+		if e.Kind == command.LocalReply && e.Reply() == ReplyTooSlow {
+			arg = uint16(ReplyUncertain)
+		}
+		x.Entries = append(x.Entries, [4]uint32{e.size, uint32(arg), uint32(e.Kind), uint32(e.Flags)})
 	}
 	if q.confirmationsLeft > 0 {
 		x.Entries[0][1] = uint32(q.confirmationsLeft)

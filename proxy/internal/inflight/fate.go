@@ -14,6 +14,7 @@ const (
 	Uncertain              // it may have been executed
 	LosesState             // like Uncertain, and the state of the connection is unknown as a result
 	Suspect                // like Uncertain; it could be sent again, but may be what breaks the connections
+	TooSlow                // it changes nothing, but may be why the node is silent, and would block the next one too
 )
 
 // Evidence is what is known about a command and its client. The zero value with a Table describes a
@@ -24,6 +25,9 @@ type Evidence struct {
 	Unsent  bool // it was not written completely
 	Refused bool // the node has refused it without executing any part
 	Tx      TxStatus
+
+	Node   string // the address of the node that it was sent to
+	Silent bool   // that node has stopped answering
 
 	NamesClient     bool // it contains the node's id of another client
 	Exhausted       bool // several connections in a row broke without a reply
@@ -69,6 +73,8 @@ func (e *Entry) Fate(cmd []byte, ev Evidence) Fate {
 	}
 	safe := e.ChangesNothing(cmd, ev.Table) || ev.Replica && ev.Table.RefusedByReplica(cmd)
 	switch {
+	case ev.Silent && ev.Table.Repeatable(cmd) && e.mayHaveSilenced(ev.Node, CostOf(cmd, ev.Table)):
+		return TooSlow
 	case (safe || ev.ReissueBlocking) && !ev.ClientLeft && ev.Table.Reissue(cmd, 0) != nil:
 		return Reissue
 	case safe:

@@ -33,7 +33,7 @@ func (q *Queue) Recover(next *Queue, loss Loss) (result Recovery) {
 	ev, state := loss.Evidence, loss.State
 	statuses := q.txStatuses(state.InMulti())
 	if !ev.Exhausted {
-		q.markReadOnlyTxQueued(statuses, state, ev.Table)
+		q.markReadOnlyTxQueued(statuses, state, ev)
 	}
 	watchLost := state.WatchLost()
 	if slices.Contains(statuses, TxExecuting) {
@@ -87,11 +87,16 @@ func (r *Recovery) apply(next *Queue, e Entry, cmd []byte, ev Evidence, waited t
 			cmd = reissued
 		}
 		e.MayHaveRun = e.MayHaveRun || fate == Reissue && !ev.Refused && !ev.Replica && !e.ChangesNothing(cmd, ev.Table)
+		if e.unansweredBy == 0 && !ev.Refused && !ev.Unsent {
+			e.unansweredBy = hashNode(ev.Node)
+		}
 		r.Resent++
 		next.Push(e, cmd)
 		return
 	case TooLarge:
 		reply = ReplyTooLarge
+	case TooSlow:
+		reply = ReplyTooSlow
 	case LosesState:
 		r.StateLost = true
 	case Suspect: // later commands are still resent, unless they would have a different meaning without it
@@ -151,23 +156,28 @@ func (q *Queue) txStatuses(inMulti bool) []TxStatus {
 }
 
 // markReadOnlyTxQueued changes TxExecuting to TxQueued for transactions that change nothing and are
-// fully retained, because they are safe to run again.
-func (q *Queue) markReadOnlyTxQueued(statuses []TxStatus, state *command.State, t *command.Table) {
-	i, start, readOnly := -1, 0, state.AllQueued(t.Repeatable)
+// fully retained, because they are safe to run again, unless they may have silenced the node.
+func (q *Queue) markReadOnlyTxQueued(statuses []TxStatus, state *command.State, ev Evidence) {
+	cost := Quick
+	addCommand := func(cmd []byte) (repeatable bool) {
+		cost = max(cost, CostOf(cmd, ev.Table))
+		return ev.Table.Repeatable(cmd)
+	}
+	i, start, readOnly := -1, 0, state.AllQueued(addCommand)
 	for e, cmd := range q.All() {
 		i++
 		switch {
 		case statuses[i] == TxExecuting && e.Kind == command.Multi:
 			continue
 		case statuses[i] == TxExecuting && e.Kind != command.Exec:
-			readOnly = readOnly && len(cmd) > 0 && t.Repeatable(cmd)
+			readOnly = readOnly && len(cmd) > 0 && addCommand(cmd)
 			continue
-		case statuses[i] == TxExecuting && readOnly:
+		case statuses[i] == TxExecuting && readOnly && !(ev.Silent && e.mayHaveSilenced(ev.Node, cost)):
 			for j := start; j <= i; j++ {
 				statuses[j] = TxQueued
 			}
 		}
-		start, readOnly = i+1, true
+		start, readOnly, cost = i+1, true, Quick
 	}
 }
 

@@ -1,6 +1,7 @@
 package inflight
 
 import (
+	"hash/crc32"
 	"slices"
 	"strings"
 
@@ -48,3 +49,27 @@ func hasLargeCount(cmd []byte) bool {
 // MayLeaveSilentNode reports whether a command that a silent node has not answered may be sent to
 // another node. again is set if an earlier node has not answered it either.
 func (c Cost) MayLeaveSilentNode(again bool) bool { return c == Quick || c == Linear && !again }
+
+// nodeHash identifies a node in the little room that an Entry has. It is never 0.
+type nodeHash uint16
+
+func hashNode(addr string) nodeHash { return max(1, nodeHash(crc32.ChecksumIEEE([]byte(addr)))) }
+
+// mayHaveSilenced reports whether a command with this cost is the likely cause of the node's silence.
+func (e *Entry) mayHaveSilenced(node string, cost Cost) bool {
+	return !cost.MayLeaveSilentNode(e.unansweredBy != 0 && e.unansweredBy != hashNode(node))
+}
+
+// MayHaveSilenced reports whether a read that was sent to a node must not be sent again while that
+// node is silent. q may be nil.
+func (q *Queue) MayHaveSilenced(node string, t *command.Table) bool {
+	if !q.CurrentFullySent() {
+		return false
+	}
+	for e, cmd := range q.All() {
+		if !e.IsInternal() && t.Repeatable(cmd) && e.mayHaveSilenced(node, CostOf(cmd, t)) {
+			return true
+		}
+	}
+	return false
+}
