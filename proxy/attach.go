@@ -212,6 +212,7 @@ func (l *loop) onExclusiveDialed(req dialRequest, c *connect.Conn, err error) {
 	case c.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
 	case c.LoginRequired && s.state.RESP3(): // the node has refused the HELLO that the client has a reply to
 		l.closeAfterFlush(s, closeLoginRefused)
+	case l.closeIfSameMaster(s, req.view):
 	default:
 		l.attachExclusive(req, c)
 	}

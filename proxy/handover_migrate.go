@@ -101,6 +101,7 @@ func (s *session) cannotMigrate(now instant) bool {
 	isLatestID := func(arg []byte) bool { return string(arg) == "$" } // XREAD BLOCK 0 STREAMS key $
 	return s.tls != nil || s.extras().relayedBy != nil || s.listener.tunnel || !s.state.Known() || s.pin.unknownState || s.extras().redirectID != 0 ||
 		s.subscribesOnReplica() || // the other machine may use a replica that is further ahead
+		s.extras().subscribedOn != nil || // its shadow would hide that it has missed messages
 		u.isExclusive() && (u.revokedLogin != nil || u.irreplaceable) || s.isBlocked(now) && slices.ContainsFunc(resp.Args(nil, s.pending.CurrentCommand()), isLatestID)
 }
 

@@ -94,7 +94,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		NodeIDs: s.extras().lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason
-	snap.Library = s.extras().library
+	snap.Library, snap.SubscribedOn = s.extras().library, s.extras().subscribedOn
 	if s.isHolding() {
 		snap.Waited = int64(l.now.Sub(s.wait.since))
 	}
@@ -233,7 +233,7 @@ func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener
 		s.readPos = &readPosition{}
 	}
 	s.backend.recordUnknownWrite() // whatever the client wrote or saw before
-	extra := extraState{relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, redirectID: snap.RedirectID, library: snap.Library}
+	extra := extraState{relayedBy: snap.RelayedBy, proxiedPeer: snap.ProxiedPeer, redirectID: snap.RedirectID, library: snap.Library, subscribedOn: snap.SubscribedOn}
 	if snap.NodeIDs != nil {
 		extra.lookup = &clientLookup{nodeIDs: snap.NodeIDs, used: true}
 	}

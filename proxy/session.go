@@ -110,6 +110,8 @@ type extraState struct {
 	lookup     *clientLookup // resolves the client ids in the last command that had any, or nil
 	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 
+	subscribedOn *snapshot.Master // the master that a subscriber without an upstream has lost, or nil
+
 	scripts     *scriptCopies    // the scripts of pending commands whose bytes are not retained, or nil
 	lastEntries *lastEntryLookup // the ids for the $ of an XREAD in flight, until they are applied; or nil
 	backup      *rdb.Transfer    // set once the client has asked for only a snapshot; see handleReplication

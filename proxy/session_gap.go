@@ -3,12 +3,38 @@ package proxy
 import (
 	"holdfast/config"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/sentinel"
 )
 
-// The master keeps publishing while a subscriber of role: replica has no upstream, or its replica
-// resynchronizes. Such a subscriber is closed instead of subscribed again, because nothing else
-// tells it that it has missed messages.
+// The master keeps publishing while a subscriber has no upstream, or its replica resynchronizes. Such
+// a subscriber is closed instead of subscribed again, because nothing else tells it that it has missed
+// messages. Only the subscribers of a master that a failover replaces stay connected.
+
+// recordLostSubscription remembers the master of a subscriber that is leaving its upstream. Whether a
+// failover follows is known only at its next connection.
+func (l *loop) recordLostSubscription(s *session) {
+	closedBySentinel := l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
+	if u := s.upstream; u != nil && s.state.Subscribed() && !closedBySentinel {
+		s.editExtras().subscribedOn = &snapshot.Master{Node: u.view.Master, Epoch: u.view.Epoch}
+	}
+}
+
+// closeIfSameMaster closes a subscriber that has reconnected under v without a failover, and reports
+// whether it did.
+func (l *loop) closeIfSameMaster(s *session, v *sentinel.View) bool {
+	last := s.extras().subscribedOn
+	if last == nil {
+		return false
+	}
+	if s.extra.subscribedOn = nil; last.Node != v.Master || last.Epoch != v.Epoch {
+		return false
+	}
+	l.rateLimited("missed messages", l.log.Warn()).Str("master", s.backend.master.name).Str("node", v.Master).
+		Msg("closed a subscriber that lost its connection to the master and may have missed messages")
+	l.closeAfterFlush(s, closeMissedMessages)
+	return true
+}
 
 // subscribesOnReplica reports whether the client has subscriptions on a listener with role: replica.
 func (s *session) subscribesOnReplica() bool {

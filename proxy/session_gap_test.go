@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -51,4 +52,21 @@ func TestOnlyFullResyncClosesReplicaSubscriber(t *testing.T) {
 		return env.counters().Closed["missed_messages"] == 1
 	})
 	subscriber.expectClosed()
+}
+
+func TestSubscriberIsClosedIfSameMasterReturns(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	c := env.dial()
+	c.doExpect(array(bulk("subscribe"), bulk("ch"), integer(1)), "SUBSCRIBE", "ch")
+	one.Kill()
+	env.switchMaster(two.Addr)
+	eventually(t, "the subscription to be restored", func() bool { return env.doOnNode(two, "PUBLISH", "ch", "x") == int64(1) })
+	c.expect(array(bulk("message"), bulk("ch"), bulk("x")))
+
+	env.proxy.forEachSession(func(l *loop, s *session) { l.onUpstreamClosed(s.upstream, syscall.ETIMEDOUT) }) // as after failed keepalives
+	c.expectClosed()
+	if closed := env.counters().Closed; closed["missed_messages"] != 1 {
+		t.Errorf("closed = %v, want one for missed_messages", closed)
+	}
 }

@@ -125,6 +125,7 @@ func (l *loop) recoverSession(s *session) closeReason {
 	case s.subscribesOnReplica():
 		return closeMissedMessages
 	}
+	l.recordLostSubscription(s)
 	s.state.MarkDisconnected()
 	old := s.pending
 	if old == nil || old.Empty() {

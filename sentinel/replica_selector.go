@@ -197,6 +197,9 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 			s.countGaps(ctx, p, master)
 		}
 		if routine && s.View() == v && v.Gaps == s.gaps && keepsView(v, p, fitnessErr == nil, master) {
+			if fitnessErr == nil && v.Proven == (p.status == statusReplica) {
+				s.verified.Store(&verification{v.Seq, p.startedAt})
+			}
 			return
 		}
 		if fitnessErr == nil {

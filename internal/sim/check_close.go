@@ -44,7 +44,8 @@ func (w *world) closeIsAllowed(c *client, reason string) bool {
 	case "failure":
 		return c.closesOnFailure() && w.mayHaveFailed(c, since)
 	case "missed_messages":
-		return c.replicaOnly() && (len(c.subscribedAt) > 0 || anyPending(func(cmd *command) bool { return cmd.args[0] == "SUBSCRIBE" })) && because(outage|lagging)
+		subscribes := len(c.subscribedAt) > 0 || anyPending(func(cmd *command) bool { return cmd.args[0] == "SUBSCRIBE" })
+		return subscribes && (because(connLost) || c.replicaOnly() && because(outage|lagging))
 	case "login":
 		return c.passwordChanged()
 	case "slow":

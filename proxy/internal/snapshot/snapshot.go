@@ -51,6 +51,8 @@ type Session struct {
 	ProxiedPeer        *netip.AddrPort `json:"Peer,omitempty"`
 	Library            string          `json:"Library,omitempty"` // the start of a library name that the node has refused
 
+	SubscribedOn *Master `json:"SubscribedOn,omitempty"` // the master that a subscriber has lost; releases up to 6eed6d8 ignore it
+
 	Stats [4]uint64 `json:"Record,omitzero"` // connection time in Unix nanoseconds, commands, bytes in, bytes out
 
 	RelayedBy *Endpoints `json:"Via,omitempty"`
@@ -65,6 +67,12 @@ type Session struct {
 type Process struct {
 	Node  string `json:"Node"`
 	RunID string `json:"RunID"`
+}
+
+// Master identifies a master from one failover to the next.
+type Master struct {
+	Node  string `json:"Node"`
+	Epoch uint64 `json:"Epoch"`
 }
 
 // Upstream is a session's exclusive connection to a node.
