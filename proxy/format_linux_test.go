@@ -24,7 +24,7 @@ func TestFormatHasExplicitConstants(t *testing.T) {
 
 func TestFormatOfClientSnapshots(t *testing.T) {
 	l := newFormatLoop(t)
-	upgrade.Golden(t, "clients.txt", clientSamples(l), func(t *testing.T, c clientSample, golden []byte) {
+	upgrade.Golden(t, "clients.txt", withClientsOf6eed6d8(l, clientSamples(l)), func(t *testing.T, c clientSample, golden []byte) {
 		upgrade.CheckJSON(t, c.encode(t, l), golden)
 
 		snap, err := snapshot.Decode(golden)
@@ -45,6 +45,9 @@ func TestFormatOfClientSnapshots(t *testing.T) {
 		}
 
 		// These fields get their final values only when the session is attached to a loop.
+		if snap.Waited > 0 {
+			got.wait.since = l.now.Add(-time.Duration(snap.Waited))
+		}
 		var wroteTo *snapshot.Process
 		if u := want.lastSend.writeUpstream; u != nil {
 			wroteTo = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}
@@ -275,6 +278,22 @@ func clientSamples(l *loop) map[string]clientSample {
 			push(s, inflight.Entry{}, get)
 			s.pending.PushReply(v, command.Other)
 		})
+	}
+	return all
+}
+
+// withClientsOf6eed6d8 adds samples of the fields that this release introduced.
+func withClientsOf6eed6d8(l *loop, all map[string]clientSample) map[string]clientSample {
+	peer := netip.MustParseAddrPort("198.51.100.7:40000")
+	for name, set := range map[string]func(*session){
+		"waited":               func(s *session) { s.wait.since = l.now.Add(-2500 * time.Millisecond) },
+		"attempts":             func(s *session) { s.wait.retry.failures = 3 },
+		"pin-remaining":        func(s *session) { s.pin.remaining = 4 },
+		"pin-remaining-reason": func(s *session) { s.pin.remainingReason = command.PinBlocking },
+		"proxied-peer":         func(s *session) { s.editExtras().proxiedPeer = &peer },
+		"library":              func(s *session) { s.editExtras().library = "go-redis" },
+	} {
+		all["6eed6d8/"+name] = clientSample{setup: set}
 	}
 	return all
 }

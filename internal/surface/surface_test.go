@@ -53,7 +53,7 @@ func readReleases(t *testing.T) map[string][]string {
 		must(t, err)
 		releases[strings.TrimSuffix(filepath.Base(file), ".txt")] = contentLines(string(text))
 	}
-	if *record == "" && (len(releases["18176ed"]) == 0 || len(releases["8f31a87"]) == 0) {
+	if *record == "" && (len(releases["18176ed"]) == 0 || len(releases["8f31a87"]) == 0 || len(releases["6eed6d8"]) == 0) {
 		t.Fatal("the listing of a release is missing from testdata")
 	}
 	return releases

@@ -22,8 +22,19 @@ import (
 	"holdfast/internal/upgrade"
 )
 
-func TestReloadToReleaseAndBack(t *testing.T) {
-	tree, release := buildBinaries(t)
+func forEachRelease(t *testing.T, test func(t *testing.T, tree, release binary)) {
+	suite.FullOnly(t, "builds earlier releases")
+	if testing.Short() {
+		t.Skip("builds earlier releases")
+	}
+	for _, commit := range upgrade.Releases {
+		t.Run(commit, func(t *testing.T) { test(t, binary{path: rig.Binary(t)}, buildRelease(t, commit)) })
+	}
+}
+
+func TestReloadToReleaseAndBack(t *testing.T) { forEachRelease(t, reloadToReleaseAndBack) }
+
+func reloadToReleaseAndBack(t *testing.T, tree, release binary) {
 	d := deploy(t, tree, redistest.Options{Sentinels: 1, DownAfter: 10 * time.Minute})
 	scenarios := append(d.statefulScenarios(), d.upstreamBoundScenarios()...)
 	stop := d.startLoad()
@@ -47,11 +58,12 @@ func TestReloadToReleaseAndBack(t *testing.T) {
 	d.stop()
 }
 
-func TestReloadDuringFailover(t *testing.T) {
-	tree, release := buildBinaries(t)
+func TestReloadDuringFailover(t *testing.T) { forEachRelease(t, reloadDuringFailover) }
+
+func reloadDuringFailover(t *testing.T, tree, release binary) {
 	for name, binaries := range map[string][2]binary{"downgrade": {tree, release}, "upgrade": {release, tree}} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel() // the successor waits 10 s for a master
+			t.Parallel() // the successor may wait 10 s for a master
 
 			// With priority 0 the replica is not promoted, so the failover lasts as long as needed.
 			d := deploy(t, binaries[0], redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--replica-priority", "0"}})
@@ -101,19 +113,14 @@ func TestReloadDuringFailover(t *testing.T) {
 
 // binary is a build of holdfast.
 type binary struct {
-	path      string
-	isRelease bool
+	path    string
+	release string // its commit, or "" for this tree
 }
 
-// buildBinaries builds this tree and the release.
-func buildBinaries(t *testing.T) (tree, release binary) {
-	suite.FullOnly(t, "builds an earlier release")
-	if testing.Short() {
-		t.Skip("builds an earlier release")
-	}
+func buildRelease(t *testing.T, commit string) binary {
 	redistest.RequirePrograms(t, "git", "tar", "flock")
-	if exec.Command("git", "cat-file", "-e", upgrade.Release+"^{commit}").Run() != nil {
-		redistest.SkipOrFail(t, "commit "+upgrade.Release+" is not in the git history; run git fetch --unshallow")
+	if exec.Command("git", "cat-file", "-e", commit+"^{commit}").Run() != nil {
+		redistest.SkipOrFail(t, "commit "+commit+" is not in the git history; run git fetch --unshallow")
 	}
 	dir := t.TempDir()
 	run := func(workDir string, args ...string) {
@@ -124,11 +131,11 @@ func buildBinaries(t *testing.T) (tree, release binary) {
 		}
 	}
 	archive, path := filepath.Join(dir, "release.tar"), filepath.Join(dir, "release")
-	run("../..", "git", "archive", "-o", archive, upgrade.Release)
+	run("../..", "git", "archive", "-o", archive, commit)
 	run(dir, "tar", "-xf", archive)
 	// The lock lets a test in another process wait for the build cache.
-	run(".", "flock", "upgrade.go", "go", "build", "-C", dir, "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+upgrade.Release, "-o", path, "./cmd/holdfast")
-	return binary{path: rig.Binary(t)}, binary{path: path, isRelease: true}
+	run(".", "flock", "upgrade.go", "go", "build", "-C", dir, "-trimpath", "-buildvcs=false", "-ldflags=-X main.version="+commit, "-o", path, "./cmd/holdfast")
+	return binary{path: path, release: commit}
 }
 
 // deployment is Redis, Sentinel and a holdfast whose binary can be replaced.
@@ -196,7 +203,7 @@ func (d *deployment) checkRunning(s health.Status, want binary) {
 	must(d.t, err)
 	installed, err := os.Stat(want.path)
 	must(d.t, err)
-	if !os.SameFile(running, installed) || (s.Version == upgrade.Release) != want.isRelease {
+	if !os.SameFile(running, installed) || want.release != "" && s.Version != want.release {
 		d.t.Fatalf("process %d of version %s is not %s", s.PID, s.Version, want.path)
 	}
 }

@@ -1,5 +1,5 @@
-// Package upgrade checks that this tree is compatible with an earlier release. Its tests reload
-// between the two binaries. Its functions are helpers for the tests of the handover format in other
+// Package upgrade checks that this tree is compatible with earlier releases. Its tests reload
+// between their binaries. Its functions are helpers for the tests of the handover format in other
 // packages.
 package upgrade
 
@@ -10,6 +10,7 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -19,14 +20,27 @@ import (
 	"testing"
 )
 
-// Release is the commit that defines version 1 of the handover format.
-const Release = "8f31a87"
+// Releases are the commits that use version 1 of the handover format, oldest first.
+var Releases = []string{"8f31a87", "6eed6d8"}
 
-// Golden runs test as a subtest for each named value in testdata/<Release>/<file>, which that
-// release encoded. Each value must have a sample of the same name, and each sample a value.
+// Golden runs test as a subtest for each named value in testdata/<release>/<file>, which that
+// release encoded. Each value must have a sample of the same name, and each sample a value. A sample
+// whose name begins with "<release>/" was added by that release, so earlier ones have no value for it.
 func Golden[S any](t *testing.T, file string, samples map[string]S, test func(t *testing.T, sample S, golden []byte)) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("testdata", Release, file))
+	for i, release := range Releases {
+		known := maps.Clone(samples)
+		maps.DeleteFunc(known, func(name string, _ S) bool {
+			addedBy, _, _ := strings.Cut(name, "/")
+			return slices.Index(Releases, addedBy) > i
+		})
+		t.Run(release, func(t *testing.T) { checkGoldenFile(t, filepath.Join("testdata", release, file), known, test) })
+	}
+}
+
+func checkGoldenFile[S any](t *testing.T, file string, samples map[string]S, test func(t *testing.T, sample S, golden []byte)) {
+	t.Helper()
+	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +79,7 @@ func CheckJSON(t *testing.T, got, golden []byte) {
 		return v
 	}
 	if !containsJSON(decode(got), decode(golden)) {
-		t.Errorf("encoded as\n%s\nbut %s wrote\n%s", got, Release, golden)
+		t.Errorf("encoded as\n%s\nbut the release wrote\n%s", got, golden)
 	}
 }
 

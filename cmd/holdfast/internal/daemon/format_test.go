@@ -24,7 +24,7 @@ import (
 
 func TestFormatHasExplicitTagsAndConstants(t *testing.T) {
 	upgrade.CheckConstValues(t, msgSocket)
-	for _, f := range jsonFrameSamples(t) {
+	for _, f := range withFramesOf6eed6d8(jsonFrameSamples(t)) {
 		upgrade.CheckJSONTags(t, f.value)
 	}
 }
@@ -97,7 +97,7 @@ func TestFormatOfFrames(t *testing.T) {
 }
 
 func TestFormatOfJSONFrames(t *testing.T) {
-	upgrade.Golden(t, "json-frames.txt", jsonFrameSamples(t), func(t *testing.T, want jsonFrame, golden []byte) {
+	upgrade.Golden(t, "json-frames.txt", withFramesOf6eed6d8(jsonFrameSamples(t)), func(t *testing.T, want jsonFrame, golden []byte) {
 		receive := func(b []byte) []byte {
 			f, err := connWithInput(t, b, nil).Receive()
 			if err != nil || f.Kind != want.kind {
@@ -205,4 +205,28 @@ func noError(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// withFramesOf6eed6d8 adds samples of the fields that this release introduced.
+func withFramesOf6eed6d8(all map[string]jsonFrame) map[string]jsonFrame {
+	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
+	lineage := sentinel.Lineage{Broken: "broken", Refused: true, Ahead: []string{"ahead"}, Loss: "loss", Replicas: 1, Restarts: 2, Losses: 3, Breaks: 4, LostBytes: 5}
+	last := &lineage.Last
+	last.Address, last.Name, last.RunID, last.Time, last.ID, last.PrevID = "192.0.2.1:6379", "redis-0:6379", "run-1", at, "stream-2", "stream-1"
+	last.PrevOffset, last.Backlog, last.Offset, last.Keys, last.Attached = 6, true, 7, 8, []string{"redis-1:6379"}
+	lineage.Accepted.RunID = "run-0"
+	scripts := []proxy.Script{{Body: []byte("return '\xff'")}, {Body: []byte("return 2"), Named: true}}
+	for name, state := range map[string]masterState{
+		"position":   {Choice: sentinel.Choice{Position: &sentinel.StreamPosition{Replica: "192.0.2.2:6379", Stream: "stream-1", Offset: 9, At: at}}},
+		"lineage":    {Lineage: lineage},
+		"cursors":    {Cursors: proxy.Cursors{First: 1, Open: map[uint64]proxy.OpenCursor{1<<63 + 1: {Server: 2, Scans: 3}}}},
+		"scripts":    {Scripts: scripts},
+		"unverified": {Unverified: true},
+		"unserved":   {Unserved: true},
+	} {
+		all["6eed6d8/"+name] = jsonFrame{msgMasterStates, map[string]masterState{"cache": state}}
+	}
+	all["6eed6d8/docs"] = jsonFrame{msgServerInfos, map[string]proxy.ServerInfo{"cache": {Docs: []byte("*0\r\n")}}}
+	all["6eed6d8/summary"] = jsonFrame{msgSummary, handoverSummary{Reload: health.Reload{Clients: 2}, Scripts: map[string][]proxy.Script{"cache": scripts}}}
+	return all
 }

@@ -33,7 +33,7 @@ func TestFormatOfVersions(t *testing.T) {
 }
 
 func TestFormatOfNodeMessages(t *testing.T) {
-	upgrade.Golden(t, "nodes.txt", nodeSamples(), func(t *testing.T, want any, golden []byte) {
+	upgrade.Golden(t, "nodes.txt", withMessagesOf6eed6d8(nodeSamples()), func(t *testing.T, want any, golden []byte) {
 		upgrade.CheckJSON(t, bytesSentToNode(t, want), golden)
 		c, peer := connectNodes(t)
 		written := make(chan error, 1)
@@ -107,4 +107,10 @@ func noError(t *testing.T, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// withMessagesOf6eed6d8 adds a sample of the field that this release introduced.
+func withMessagesOf6eed6d8(all map[string]any) map[string]any {
+	all["6eed6d8/microseconds"] = []migratingClient{{Socket: handover.Socket{Clock: 3, Microseconds: true}}}
+	return all
 }
