@@ -14,10 +14,18 @@ import (
 // recordLostSubscription remembers the master of a subscriber that is leaving its upstream. Whether a
 // failover follows is known only at its next connection.
 func (l *loop) recordLostSubscription(s *session) {
-	closedBySentinel := l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
-	if u := s.upstream; u != nil && s.state.Subscribed() && !closedBySentinel {
+	if u := s.upstream; u != nil && s.state.Subscribed() && !l.leavesForFailover(s, u) {
 		s.editExtras().subscribedOn = &snapshot.Master{Node: u.view.Master, Epoch: u.view.Epoch}
 	}
+}
+
+// leavesForFailover reports whether a failover makes a session leave u, although its next upstream may
+// be to the same master: the failover may be aborted, or the master is the new one.
+func (l *loop) leavesForFailover(s *session, u *upstream) bool {
+	if s.pending.HasRetries() { // the old master is demoted, or the new one has no replicas yet
+		return !s.backend.master.tracker.View().Serving() || s.backend.masterChangedWithin(s.listener.maxWait(), l.now)
+	}
+	return u.kill >= killSent || l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
 }
 
 // closeIfSameMaster closes a subscriber that has reconnected under v without a failover, and reports

@@ -169,7 +169,7 @@ func (l *loop) readAhead(s *session) {
 	for len(s.in.buf) < l.proxy.replayBytes {
 		n, _, errno := l.readClient(s, l.buf)
 		if n == 0 {
-			s.in.mayHaveMore = errno != syscall.EAGAIN
+			s.in.mayHaveMore, s.in.socketDrained = errno != syscall.EAGAIN, errno == syscall.EAGAIN
 			s.in.peerClosed = s.in.peerClosed || s.in.mayHaveMore
 			break
 		}

@@ -32,10 +32,11 @@ func (env *testEnv) runOnExclusiveUpstream(f func(u *upstream, s *session)) {
 // half-closed.
 func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t)
-	gate := env.gateCommand(a, "BLPOP", func(c *redistest.Conn, _ []string) { c.WriteNull() })
+	gate := env.gateCommand(a, "MODULE.SLOW", func(c *redistest.Conn, _ []string) { c.WriteNull() })
 	c := env.dial()
-	c.sendCommand("BLPOP", "x", "0")
-	env.awaitCommand(a, "BLPOP")
+	c.doExpect(pong, "PING")
+	c.sendCommand("MODULE.SLOW") // it may block, but unlike BLPOP it does not keep later commands in holdfast
+	env.awaitCommand(a, "MODULE.SLOW")
 	env.runOnExclusiveUpstream(func(u *upstream, _ *session) {
 		syscall.SetsockoptInt(u.fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, 4096)
 	})

@@ -174,20 +174,18 @@ func TestPostponedWriteWithoutProof(t *testing.T) {
 	}
 }
 
-// TestWriteBehindBlockedCommandStaysUncertain has a client with the flag b that is not postponed.
-func TestWriteBehindBlockedCommandStaysUncertain(t *testing.T) {
+// TestBlockedClientIsNotTakenForPostponed has a client with the flag b that is not postponed.
+func TestBlockedClientIsNotTakenForPostponed(t *testing.T) {
 	env, old, next := newPausableEnv(t)
 	c := env.dial()
 	c.send(encodePipeline("BLPOP q 0", "INCR n"))
 	env.waitForBlockedClients(old, 1)
-	env.awaitSent(1)
 	env.fenceMaster()
 	env.awaitPostponedCheck()
 	env.waitForBlockedClients(old, 1)
 	env.doOnNode(next, "RPUSH", "q", "x")
 	env.switchMaster(next.Addr)
-	c.read()
-	c.expectPrefix("-UNCERTAIN ")
+	c.expect(array(bulk("q"), bulk("x")), integer(1))
 }
 
 func TestOnlyProofAndFINMarkCommandsUnsent(t *testing.T) {

@@ -32,8 +32,11 @@ func TestWaitIdle(t *testing.T) {
 		t.Errorf("WaitIdle with a blocked client: %v", err)
 	}
 	a.send(encodeCommand("PING"))
-	eventually(t, "the pipelined PING to count as in flight", func() bool { return env.waitIdle(20*time.Millisecond) != nil })
-	b.doExpect(integer(1), "RPUSH", "queue", "x")
+	env.pauseWrites(node)
+	b.sendCommand("RPUSH", "queue", "x")
+	eventually(t, "the paused write to count as in flight", func() bool { return env.waitIdle(20*time.Millisecond) != nil })
+	env.doOnNode(node, "CLIENT", "UNPAUSE")
+	b.expect(integer(1))
 	a.expect(array(bulk("queue"), bulk("x")), pong)
 	if err := env.waitIdle(testTimeout); err != nil {
 		t.Errorf("WaitIdle after all replies: %v", err)

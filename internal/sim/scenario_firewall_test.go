@@ -20,7 +20,7 @@ func TestBlackholedSubscriberIsClosed(t *testing.T) {
 		c := s.dialSubscriber()
 		s.loseFirewallState(s.first)
 		s.onNode(s.first, "PUBLISH ch missed")
-		s.net.Sleep(time.Minute) // TCP keepalives
+		c.send("PING")
 		c.expectClosed()
 		s.expectClosedFor("missed_messages", 1)
 	})
