@@ -98,6 +98,12 @@ func refuseReasonOf(r inflight.Reply) refuseReason {
 // session's pending commands.
 func (l *loop) replySynthetic(s *session, r inflight.Reply) {
 	s.countAccepted(1)
+	if s.state.InMulti() && s.state.Subscribed() && s.phase == phaseAttached && s.upstream.usable() && !s.in.abort.active() {
+		// A subscriber would miss messages on the way to a new connection, so this node must abort.
+		l.ensurePending(s).Push(inflight.Entry{Kind: command.AbortMarker, ID: s.in.command}, command.Abort)
+		s.pending.Last().SetReply(r)
+		return
+	}
 	if s.state.InMulti() {
 		// Redis aborts a transaction if it refuses one of its commands. This node has not seen the
 		// refused command, so the transaction is replayed, with the refusal, on a new connection.

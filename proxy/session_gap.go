@@ -25,7 +25,8 @@ func (l *loop) leavesForFailover(s *session, u *upstream) bool {
 	if s.pending.HasRetries() { // the old master is demoted, or the new one has no replicas yet
 		return !s.backend.master.tracker.View().Serving() || s.backend.masterChangedWithin(s.listener.maxWait(), l.now)
 	}
-	return u.kill >= killSent || l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
+	aborted := u.fenced && s.backend.view.Serving()
+	return aborted || u.kill >= killSent || l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
 }
 
 // closeIfSameMaster closes a subscriber that has reconnected under v without a failover, and reports

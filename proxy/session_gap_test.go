@@ -70,3 +70,22 @@ func TestSubscriberIsClosedIfSameMasterReturns(t *testing.T) {
 		t.Errorf("closed = %v, want one for missed_messages", closed)
 	}
 }
+
+func TestRefusalInTransactionKeepsSubscription(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	c := env.dial()
+	c.doExpectPrefix("%", "HELLO", "3")
+	c.doExpectPrefix(">", "SUBSCRIBE", "ch")
+	connection := func() string {
+		return strings.Fields(fmt.Sprint(env.doOnNode(node, "CLIENT", "LIST", "TYPE", "pubsub")))[0]
+	}
+	before := connection()
+	c.send(encodePipeline("MULTI", "SYNC", "EXEC"))
+	c.expect(ok)
+	c.expectPrefix("-ERR replication")
+	c.expectPrefix("-EXECABORT ")
+	if after := connection(); after != before {
+		t.Errorf("the subscription has moved from %s to %s, and may have missed messages", before, after)
+	}
+}

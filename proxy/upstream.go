@@ -49,6 +49,7 @@ type upstream struct {
 	wrongLabel     bool // a busy node may have refused the commands of setLabel
 	helloPending   bool // a HELLO that switches it to its session's protocol is in flight
 	roleVerified   bool // the role was verified, by the View's probe or on this connection
+	fenced         bool // its master was fenced since it was last open
 	flushScheduled bool // in loop.flushQueue
 	watched        bool // in loop.watched
 

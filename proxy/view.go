@@ -112,6 +112,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 		l.onUpstreamLost(u, "")
 	default:
 		u.setState(upstreamSuspended)
+		u.fenced = u.fenced || v.State == sentinel.Fenced
 	}
 }
 
@@ -121,7 +122,7 @@ func (u *upstream) resumeIfSameMaster(v *sentinel.View) bool {
 	if !v.Serving() || !sameMaster(v, u.view) || u.state > upstreamSuspended || u.kill >= killSent {
 		return false
 	}
-	u.view, u.closedBeforeResume = v, u.isExclusive() && sys.PeerClosed(u.fd)
+	u.view, u.fenced, u.closedBeforeResume = v, false, u.isExclusive() && sys.PeerClosed(u.fd)
 	u.setState(upstreamOpen)
 	return true
 }

@@ -239,8 +239,9 @@ func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) b
 		return false
 	case strings.Contains(frame, "executed, but"):
 		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
-	case cmd.kind == kindPop && because(outage) && (w.net.Now()-c.busySince >= c.maxWait() || c.unansweredBytes() > int(cfg.Hold.MaxBytes) || because(writesPaused)):
-		return true // a master had it, and holdfast has stopped waiting for the next one
+	case cmd.kind == kindPop && because(outage) && (w.net.Now()-c.busySince >= c.maxWait() || c.unansweredBytes() > int(cfg.Hold.MaxBytes) || because(writesPaused)),
+		cmd.kind == kindPop && cmd.sends > 1 && w.minReplicas > 0:
+		return true // a master had it, and then it expired or the next one refused it
 	case cmd.kind == kindRead && !cmd.queued() && resendable, cmd.kind == kindPop && cfg.Failover.ReissueBlocking && resendable && len(cmd.runs) == 0 && !c.left:
 		return false
 	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
