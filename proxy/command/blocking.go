@@ -2,6 +2,7 @@ package command
 
 import (
 	"bytes"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -38,10 +39,13 @@ func (t *Table) withRemainingTimeout(cmd []byte, waited time.Duration) []byte {
 		words[i] = string(a)
 	}
 	left := timeout - float64(waited)/float64(unit)
-	if unit == time.Millisecond {
+	switch {
+	case unit == time.Millisecond:
 		words[pos] = strconv.FormatInt(max(1, int64(left)), 10)
-	} else {
-		words[pos] = strconv.FormatFloat(max(0.001, left), 'f', 3, 64)
+	case t == nil || !t.wholeSeconds:
+		words[pos] = strconv.FormatFloat(max(0.002, left), 'f', 3, 64) // Redis 6 rounds 0.001 down to 0, which never expires
+	case isDigits(args[pos]): // the server refuses anything else
+		words[pos] = strconv.FormatFloat(max(1, math.Ceil(left)), 'f', 0, 64)
 	}
 	return Encode(words...)
 }

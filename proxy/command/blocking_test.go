@@ -63,10 +63,10 @@ func TestBlockingTimeoutIsReducedByElapsedTime(t *testing.T) {
 		cmd, want string
 	}{
 		{"BLPOP a b 10", "BLPOP a b 7.500"},
-		{"brpop a 2.5", "brpop a 0.001"},
+		{"brpop a 2.5", "brpop a 0.002"},
 		{"BRPOPLPUSH a b 10", "BRPOPLPUSH a b 7.500"},
 		{"BZPOPMIN a 10", "BZPOPMIN a 7.500"},
-		{"BZPOPMAX a 1", "BZPOPMAX a 0.001"}, // expired: reissued with the shortest timeout
+		{"BZPOPMAX a 1", "BZPOPMAX a 0.002"}, // expired: reissued with the shortest timeout
 		{"BLMOVE a b LEFT RIGHT 10", "BLMOVE a b LEFT RIGHT 7.500"},
 		{"BLMPOP 10 1 a LEFT", "BLMPOP 7.500 1 a LEFT"},
 		{"BZMPOP 10 1 a MIN", "BZMPOP 7.500 1 a MIN"},

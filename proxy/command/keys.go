@@ -79,9 +79,9 @@ func IsBlindWrite(args [][]byte) bool {
 	return len(args) == 3 || len(args) == 5 && (Is(args[3], "ex") || Is(args[3], "px") || Is(args[3], "exat") || Is(args[3], "pxat"))
 }
 
-// IsPortableModuleRead reports whether a module's command with the readonly flag gives the same
-// reply on every node that has the same data. The search module also gives that flag to commands
-// that change or report the state of one node, such as its cursors.
+// IsPortableModuleRead reports whether a module's command with the readonly flag only reads
+// data. The search module also gives that flag to commands that change or report the state of one
+// node, such as its cursors. A replica may answer only if Route.Roams is set too.
 func IsPortableModuleRead(args [][]byte) bool {
 	if len(args) == 0 {
 		return false
@@ -90,6 +90,8 @@ func IsPortableModuleRead(args [][]byte) bool {
 	switch name := appendLower(buf[:0], args[0]); {
 	case string(name) == "ft.search" || string(name) == "ft.aggregate":
 		return !slices.ContainsFunc(args[1:], func(arg []byte) bool { return Is(arg, "withcursor") })
+	case string(name) == "cf.compact":
+		return false
 	default:
 		return !bytes.HasPrefix(name, []byte("ft.")) && !bytes.HasPrefix(name, []byte("_")) && !bytes.HasPrefix(name, []byte("search."))
 	}

@@ -37,6 +37,9 @@ func ClassifyRefusal(frame []byte) Refusal {
 	}
 	// A refused EXEC has an additional prefix before the reason.
 	text = bytes.TrimPrefix(text[1:], []byte("EXECABORT Transaction discarded because of: "))
+	if bytes.Contains(text, []byte("slave")) { // the wording before Redis 5
+		text = bytes.ReplaceAll(text, []byte("slave"), []byte("replica"))
+	}
 	if refusal := refusalByMessage[string(text)]; refusal != RefusalNone {
 		return refusal
 	}

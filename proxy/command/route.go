@@ -34,7 +34,7 @@ type Route struct {
 	// Pauses means that CLIENT PAUSE WRITE and FAILOVER delay the command, because it may be
 	// replicated. That applies to writes, and also to PUBLISH and PFCOUNT.
 	Pauses bool
-	// Roams means that a replica can serve the command: with the same data it gives the same reply.
+	// Roams means that a replica can serve the command: it depends only on replicated data.
 	Roams bool
 	// Fast means that the command has the server's fast flag, so it never takes long.
 	Fast bool

@@ -47,7 +47,7 @@ func checkSpecialRoutes(t *testing.T, table *Table) {
 
 func TestOnlyNodeIndependentReadsMayUseReplicas(t *testing.T) {
 	forEachServer(t, func(t *testing.T, table *Table, _ map[string][]string) {
-		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": true, "EVAL_RO x 0": true,
+		for words, want := range map[string]bool{"GET k": true, "OBJECT ENCODING k": false, "EVAL_RO x 0": true,
 			"SCAN 0": false, "hscan k 0": false, "TOUCH k": false, "GETEX k": false, "SORT k": false} {
 			if r := table.Lookup([]byte(request(words))); r.Roams != want {
 				t.Errorf("%s: Roams = %v, want the opposite", words, r.Roams)

@@ -14,6 +14,8 @@ type Table struct {
 	keys     map[string]keyRange // the same, for commands whose keys are known
 	fastPath fastPathIndex
 	blocking map[string]blockingSyntax // see WithDocs
+
+	wholeSeconds bool // the server refuses timeouts with a fraction
 }
 
 // flagSet is a set of the command flags and ACL categories that affect routing.
@@ -95,9 +97,10 @@ func (t *Table) add(row []byte, nested bool) {
 			}
 		}
 	}
-	if fields <= 7 && flags&categoryBlocking != 0 {
-		flags |= flagBlocking
+	if builtinBlocking[name].timeout != 0 && flags&(flagBlocking|categoryBlocking) == 0 {
+		t.wholeSeconds = true // fractions came with Redis 6.0, like the category
 	}
+	flags = flags.complete(name, fields)
 	if name != "" {
 		t.routes[name] = flags.route(name, hasSubcommands)
 	}
@@ -115,9 +118,7 @@ func (flags flagSet) route(name string, hasSubcommands bool) Route {
 	r.Pauses = r.Pauses || r.Writes
 	r.Blocks = flags&flagBlocking != 0
 	r.Fast = flags&flagFast != 0
-	// A cursor is only valid on the node that returned it, TOUCH must reach the node that evicts
-	// keys, and each node has its own clock.
-	r.Roams = r.Reads && !r.Writes && !strings.HasSuffix(name, "scan") && name != "touch" && name != "time"
+	r.Roams = r.Reads && !r.Writes && portableReads[name]
 	r.Worded = r.Worded || flags&flagModule != 0
 	if r.Pin == PinNone && r.Kind != Script && !r.needsArgs {
 		r.applyFlags(flags, name)
