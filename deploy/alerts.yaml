@@ -406,6 +406,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: Losing one machine would leave too few Sentinels for a failover"
+      - alert: HoldfastServerOld
+        expr: holdfast_trouble{id="server-old"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A node is older than Redis 6.2"
       - alert: HoldfastSettingsDiffer
         expr: holdfast_trouble{id="settings-differ"} > 0
         for: 5m

@@ -31,6 +31,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkReplicas(l, m)
 	s.checkNodes(l, m)
 	s.checkDifferences(l, m)
+	s.checkOldServers(l, m.View.Name)
 	s.checkUnlistedOldMaster(l, m)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
 		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",

@@ -27,7 +27,7 @@ func (s Snapshot) isStable(m sentinel.MasterStats) bool {
 // suggestSetting suggests changing a setting on the nodes at addrs.
 func (s Snapshot) suggestSetting(t *Trouble, m sentinel.MasterStats, name, value string, addrs ...string) {
 	s.suggestSaved(t, m, addrs, func(node shellText) []shellText {
-		return []shellText{shellf("%s CONFIG SET %s %s", node, name, value)}
+		return []shellText{shellf("%s CONFIG SET %s %s", node, s.nameFor(m, name), value)}
 	})
 }
 
@@ -91,7 +91,7 @@ func (s Snapshot) suggestDemotion(t *Trouble, m sentinel.MasterStats, addr strin
 	}
 	cli := s.nodeCLI(m)
 	host, port, _ := net.SplitHostPort(s.announcedMaster(m))
-	steps := []shellText{cli.step(addr) + ` --rdb "old-master-$(date +%s).rdb"`, shellf("%s REPLICAOF %s %s", cli.step(addr), host, port)}
+	steps := []shellText{cli.step(addr) + ` --rdb "old-master-$(date +%s).rdb"`, shellf("%s %s %s %s", cli.step(addr), s.nameFor(m, "REPLICAOF"), host, port)}
 	if s.findNode(addr).NoConfigFile {
 		t.addText("; it has no configuration file, so also add --replicaof to the arguments that it is started with")
 	} else {

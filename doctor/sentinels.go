@@ -187,7 +187,7 @@ func (s Snapshot) trustedReports(m sentinel.MasterStats) []masterReport {
 // can be queried.
 func (s Snapshot) suggestSentinelQuery(t *Trouble, m sentinel.MasterStats, subcommand string) {
 	if reports := s.trustedReports(m); len(reports) > 0 {
-		t.withCommand("%s SENTINEL %s %s", s.sentinelCLI().at(reports[0].sentinelAddr), subcommand, m.View.Name)
+		t.withCommand("%s SENTINEL %s %s", s.sentinelCLI().at(reports[0].sentinelAddr), s.nameFor(m, subcommand), m.View.Name)
 	}
 }
 

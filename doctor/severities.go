@@ -62,6 +62,7 @@ var severities = map[ID]Severity{
 	"settings-differ":      Warning,
 	"modules-differ":       Warning,
 	"versions-differ":      Warning,
+	"server-old":           Warning,
 
 	// Reads from replicas.
 	"eviction-misses-reads": Warning,

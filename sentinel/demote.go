@@ -40,6 +40,8 @@ func (d demotion) unsafeReason(oldProbe, newProbe probeResult) string {
 	switch {
 	case d.runID == "" || oldProbe.runID != d.runID:
 		return fmt.Sprintf("the process at %s is not the one that was master", d.oldMaster)
+	case oldProbe.history.id == "" && oldProbe.data.version.Known():
+		return fmt.Sprintf("%s (%s) reports no replication id, so nothing shows that %s has its data", d.oldMaster, oldProbe.data.version, d.newMaster)
 	case oldProbe.history.id == "" || newProbe.history.prevID != oldProbe.history.id && newProbe.history.id != oldProbe.history.id:
 		return fmt.Sprintf("the data on %s was not replicated from %s", d.newMaster, d.oldMaster)
 	case newProbe.history.prevID == oldProbe.history.id && newProbe.history.prevOffset < d.ackedOffset:
@@ -146,10 +148,10 @@ func (p prober) makeReplica(ctx context.Context, result *demotionResult) {
 		result.err = err
 		return
 	}
-	replicaOf, rewrite := []string{"REPLICAOF", host, port}, []string{"CONFIG", "REWRITE"}
+	rewrite := []string{"CONFIG", "REWRITE"}
 	normal, pubsub := []string{"CLIENT", "KILL", "TYPE", "normal"}, []string{"CLIENT", "KILL", "TYPE", "pubsub"} // spares this connection
 	result.err = p.withOldMaster(ctx, result.demotion, func(c *node.Conn) error {
-		_, err := c.Transact(replicaOf, rewrite, normal, pubsub)
+		_, err := c.Transact([]string{nameOn(c, "REPLICAOF"), host, port}, rewrite, normal, pubsub)
 		return err
 	})
 	if !node.Refused(result.err) {
@@ -159,7 +161,7 @@ func (p prober) makeReplica(ctx context.Context, result *demotionResult) {
 	// command while it is over its maxmemory. Repeating a command that did run is harmless. The
 	// first connection may still be inside MULTI.
 	result.err = p.withOldMaster(ctx, result.demotion, func(c *node.Conn) error {
-		if _, err := c.Do(replicaOf...); err != nil {
+		if _, err := c.Do(nameOn(c, "REPLICAOF"), host, port); err != nil {
 			return err
 		}
 		replies, err := c.Pipeline(normal, pubsub, rewrite)

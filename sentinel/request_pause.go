@@ -75,7 +75,7 @@ func (r *requester) pause(ctx context.Context, addr, runID string) {
 			return err
 		}
 		// In this order, because the pause applies to this connection too.
-		replies, err := c.Pipeline([]string{"CLIENT", "KILL", "TYPE", "replica"}, []string{"CLIENT", "PAUSE", strconv.FormatInt(restartPause.Milliseconds(), 10)})
+		replies, err := c.Pipeline([]string{"CLIENT", "KILL", "TYPE", nameOn(c, "replica")}, []string{"CLIENT", "PAUSE", strconv.FormatInt(restartPause.Milliseconds(), 10)})
 		if err != nil {
 			return err
 		}

@@ -37,6 +37,9 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	if s.LateDemotion {
 		return "--late-demotion"
 	}
+	if v := s.master.version; v.Known() && v.Major < 4 {
+		return v.String() + " cannot continue replication from another master"
+	}
 	if err := s.checkDemotionRights(ctx); node.Refused(err) {
 		return fmt.Sprintf("holdfast's login may not run MULTI, REPLICAOF, CONFIG REWRITE or CLIENT KILL on %v", err)
 	} else if err != nil {
@@ -58,7 +61,7 @@ func (s *switchover) checkDemotionRights(ctx context.Context) error {
 		if _, err := c.Do("MULTI"); err != nil {
 			return err
 		}
-		for _, command := range [][]string{{"REPLICAOF", "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
+		for _, command := range [][]string{{nameIn(s.master.version, "REPLICAOF"), "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
 			// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
 			if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
 				return err
@@ -127,7 +130,7 @@ func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadli
 	if err != nil {
 		return err
 	}
-	_, err = c.Do("REPLICAOF", host, port)
+	_, err = c.Do(nameIn(s.master.version, "REPLICAOF"), host, port)
 	switch {
 	case node.Refused(err):
 		return err
@@ -234,7 +237,7 @@ func (s *switchover) undoDemotion() error {
 	defer cancel()
 	for {
 		err := s.p.withOldMaster(ctx, s.oldMasterDemotion(""), func(c *node.Conn) error {
-			_, err := c.Do("REPLICAOF", "NO", "ONE")
+			_, err := c.Do(nameIn(s.master.version, "REPLICAOF"), "NO", "ONE")
 			return err
 		})
 		switch {
@@ -244,7 +247,7 @@ func (s *switchover) undoDemotion() error {
 			return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
 		case !sleep(ctx, retryInterval, nil):
 			return fmt.Errorf("no Sentinel announced a new master in time, and %s may still be a replica (%w); "+
-				"wait for the Sentinels to fail over or, if they still name it as master, run REPLICAOF NO ONE on it", s.oldView.Master, err)
+				"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.version, "REPLICAOF"))
 		}
 	}
 }

@@ -68,7 +68,7 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 		return err
 	}
 	if original != strconv.Itoa(targetPriority) {
-		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, prioritySetting, original)
+		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, nameIn(s.master.version, prioritySetting), original)
 		s.undo = append(s.undo, func() { s.restorePriority(original) })
 		if err := s.setTargetPriority(ctx, strconv.Itoa(targetPriority)); err != nil {
 			return err
@@ -102,7 +102,7 @@ func (s *switchover) priorityAtSentinel() int {
 
 func (s *switchover) setTargetPriority(ctx context.Context, value string) error {
 	return s.withConn(ctx, s.target, func(c *node.Conn) error {
-		_, err := c.Do("CONFIG", "SET", prioritySetting, value)
+		_, err := c.Do("CONFIG", "SET", nameOn(c, prioritySetting), value)
 		return err
 	})
 }
@@ -126,7 +126,7 @@ func (s *switchover) restorePriority(original string) {
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, prioritySetting, original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, nameIn(s.master.version, prioritySetting), original, err)
 			return
 		}
 	}

@@ -45,7 +45,7 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	if isFenceValue(original) {
 		return s.otherFenceError(original)
 	}
-	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, minReplicasSetting, original)
+	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, nameIn(s.master.version, minReplicasSetting), original)
 	fenceValue := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
 	owns := func(current string) bool { return current == fenceValue } // the only possible check if the reply is lost
 	s.undo = append(s.undo, func() { s.restoreMinReplicas(owns, original) })
@@ -73,7 +73,8 @@ func (s *switchover) otherFenceError(value string) error {
 // transaction.
 func (s *switchover) swapMinReplicas(ctx context.Context, value string) (original string, err error) {
 	err = s.withConn(ctx, s.oldView.Master, func(c *node.Conn) error {
-		get, set := []string{"CONFIG", "GET", minReplicasSetting}, []string{"CONFIG", "SET", minReplicasSetting, value}
+		name := nameOn(c, minReplicasSetting)
+		get, set := []string{"CONFIG", "GET", name}, []string{"CONFIG", "SET", name, value}
 		replies, err := c.Transact(get, set)
 		if node.Refused(err) && strings.HasPrefix(err.Error(), "OOM ") {
 			// Redis 7.0 queues no command while it is over its maxmemory. It runs commands that
@@ -86,7 +87,7 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 			return err
 		}
 		got, err := replies[0].Fields()
-		original = got[minReplicasSetting]
+		original = got[name]
 		return err
 	})
 	return original, err
@@ -94,6 +95,7 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 
 func (s *switchover) configGet(ctx context.Context, addr, name string) (value string, err error) {
 	err = s.withConn(ctx, addr, func(c *node.Conn) error {
+		name := nameOn(c, name)
 		reply, err := c.Do("CONFIG", "GET", name)
 		if err != nil {
 			return err
@@ -139,7 +141,7 @@ func (s *switchover) restoreMinReplicas(owns func(current string) bool, original
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, minReplicasSetting, original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, nameIn(s.master.version, minReplicasSetting), original, err)
 			return
 		}
 	}

@@ -82,10 +82,11 @@ func (t *Tracker) runVersionQuery(ctx context.Context, v nodeVersion) {
 // the master does not tell.
 func (p prober) queryMinReplicas(ctx context.Context, addr string) (n int) {
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		reply, err := c.Do("CONFIG", "GET", minReplicasSetting)
+		name := nameOn(c, minReplicasSetting)
+		reply, err := c.Do("CONFIG", "GET", name)
 		if err == nil {
 			settings, _ := reply.Fields()
-			n, _ = strconv.Atoi(settings[minReplicasSetting])
+			n, _ = strconv.Atoi(settings[name])
 		}
 		return err
 	})

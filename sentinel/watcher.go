@@ -154,10 +154,15 @@ func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *
 	if err != nil {
 		return err
 	}
+	listReplicas := "REPLICAS" // SLAVES works on every version, but an ACL may not allow it
 	for {
-		result, err := w.pollOnce(ctx, c, id)
+		result, err := w.pollOnce(ctx, c, id, listReplicas)
 		if err != nil {
 			return err
+		}
+		if listReplicas == "REPLICAS" && slices.ContainsFunc(result.masters, func(m *masterReplies) bool { return m.replicasErr != nil }) {
+			listReplicas = "SLAVES" // before Redis 5
+			continue
 		}
 		result.aclErr, result.remote = cmp.Or(idErr, result.aclErr), remote
 		retry.resetIfStable(start)
@@ -214,6 +219,7 @@ type masterReplies struct {
 	replicas      []map[string]string
 	sentinels     []map[string]string
 	aclErr        error // see pollResult
+	replicasErr   error // the Sentinel does not know the subcommand that lists replicas
 }
 
 // commandsPerMaster is the length of the list that masterCommands returns. Sentinel has no MULTI,
@@ -221,12 +227,12 @@ type masterReplies struct {
 // pairing an old address with a new epoch.
 const commandsPerMaster = 5
 
-func masterCommands(name string) [][]string {
+func masterCommands(name, listReplicas string) [][]string {
 	return [][]string{
 		{"SENTINEL", "GET-MASTER-ADDR-BY-NAME", name},
 		{"SENTINEL", "MASTER", name},
 		{"SENTINEL", "GET-MASTER-ADDR-BY-NAME", name},
-		{"SENTINEL", "REPLICAS", name},
+		{"SENTINEL", listReplicas, name},
 		{"SENTINEL", "SENTINELS", name},
 	}
 }
@@ -247,12 +253,15 @@ func (m *masterReplies) parse(replies []node.Reply) error {
 			return err
 		}
 	}
+	if errs[3] != nil && strings.HasPrefix(strings.ToLower(errs[3].Error()), "err unknown") {
+		m.replicasErr = errors.New("cannot list the replicas: " + describeError(errs[3]))
+	}
 	m.aclErr = cmp.Or(aclError(errs[3]), aclError(errs[4]))
 	return nil
 }
 
 // pollOnce polls the Sentinel in one round trip.
-func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollResult, error) {
+func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id, listReplicas string) (*pollResult, error) {
 	result := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
 	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueDivisor, func() {
 		w.overdue.Store(true)
@@ -262,7 +271,7 @@ func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id string) (*pollR
 	defer overdue.Stop()
 	commands := [][]string{{"INFO"}}
 	for _, name := range w.group.names {
-		commands = append(commands, masterCommands(name)...)
+		commands = append(commands, masterCommands(name, listReplicas)...)
 	}
 	replies, err := c.Pipeline(commands...)
 	if err != nil {
@@ -369,7 +378,7 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 		}
 	}
 	r.parsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, resolve(host, port)) })
-	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr)
+	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr, m.replicasErr)
 }
 
 // reportMissedPoll tells the trackers that the poll begun at startedAt is overdue or has failed.

@@ -33,6 +33,10 @@ func (h *handshake) login() error {
 	default:
 		err = h.Login(h.Plan.Login, h.RESP3, options...)
 	}
+	var role string
+	if err == nil {
+		role, err = h.identify()
+	}
 	var refusal node.Refusal
 	switch {
 	case anonymous && h.Plan.AllowCertLogin && isErrorReply(err, "NOAUTH"):
@@ -46,12 +50,8 @@ func (h *handshake) login() error {
 		return h.classifyLoginError("-" + string(refusal))
 	case err != nil:
 		return err
-	case h.Greeting == nil:
-		return h.queryRole()
 	}
-	h.result.RoleVerified = true
-	h.result.ID, _ = command.ReplaceMapInt(h.Greeting, "id", 0)
-	return h.checkRole(h.Greeting.Role())
+	return h.checkRole(role)
 }
 
 // HasRole reports whether a node that reports this role has the wanted one.
@@ -68,19 +68,34 @@ func (h *handshake) checkRole(role string) error {
 	return errors.New("reports role:" + role)
 }
 
-// queryRole checks the role of a server that does not support HELLO.
-func (h *handshake) queryRole() error {
-	reply, err := h.Do("ROLE")
-	if node.Refused(err) {
-		h.result.RoleVerified = h.View.Proven
-		return nil
+// identify records the connection's id, and returns the node's role or "". A server without HELLO
+// must be asked for both, and only then shows that it requires a login.
+func (h *handshake) identify() (role string, err error) {
+	switch {
+	case h.Greeting != nil:
+		h.result.RoleVerified = true
+		h.result.ID, _ = command.ReplaceMapInt(h.Greeting, "id", 0)
+		return h.Greeting.Role(), nil
+	case h.RESP3:
+		return "", &ReplayError{"HELLO", "-NOPROTO the node does not support RESP3"}
 	}
+	replies, err := h.Pipeline([]string{"ROLE"}, []string{"CLIENT", "ID"})
 	if err != nil {
-		return err
+		return "", err
+	}
+	if id, ok := resp.Int(replies[1]); ok && id > 0 { // since Redis 5
+		h.result.ID = uint64(id)
+	}
+	switch err := replies[0].Err(); {
+	case isErrorReply(err, "NOAUTH"):
+		return "", err
+	case err != nil:
+		h.result.RoleVerified = h.View.Proven
+		return "", nil
 	}
 	h.result.RoleVerified = true
-	role, _ := resp.FirstTwo(reply)
-	return h.checkRole(string(role))
+	first, _ := resp.FirstTwo(replies[0])
+	return string(first), nil
 }
 
 // checkReplica returns an error if the connection is to a replica that must not be read from. It
@@ -130,7 +145,7 @@ func (h *handshake) loginAndCheckRunID() error {
 // classifyLoginError distinguishes between a refusal of the client's login, a refusal of holdfast's
 // login, and a node that is not ready.
 func (h *handshake) classifyLoginError(reply string) error {
-	denied := strings.HasPrefix(reply, "-WRONGPASS") || strings.HasPrefix(reply, "-NOPERM")
+	denied := strings.HasPrefix(reply, "-WRONGPASS") || strings.HasPrefix(reply, "-NOPERM") || strings.HasPrefix(reply, "-ERR invalid password")
 	switch {
 	case strings.HasPrefix(reply, "-ERR max number of clients"):
 		return ErrNodeFull
