@@ -88,7 +88,7 @@ func (ld *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 		case known:
 			ld.decode(path, lineLabel(nameNode.Line), value, field)
 		case key == "" && (strings.HasPrefix(name, "x-") || ld.aliased[value]): // a place for anchors, as in Compose files
-		case fields["password"].IsValid() && !strings.Contains(name, ":") && splitsPassword(n, nameNode):
+		case fields["password"].IsValid() && !strings.Contains(name, ":") && ld.spend(len(n.Content)) && splitsPassword(n, nameNode):
 			ld.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
 		default:
 			ld.origin[path] = lineLabel(nameNode.Line)
@@ -166,7 +166,10 @@ func (ld *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 		return element
 	}
 	for _, item := range items {
-		if ld.valueCount++; ld.valueCount > maxValues {
+		if item.Kind == yaml.AliasNode && isSection(v.Type().Elem()) {
+			ld.spend(slowValueSize)
+		}
+		if item != n && !ld.spendValue(item) { // n itself has been counted with its key
 			return
 		}
 		path, origin := elementPath(key, v.Len()), ld.origin[key]
@@ -179,11 +182,18 @@ func (ld *loader) decodeList(key string, n *yaml.Node, v reflect.Value) {
 		}
 		ld.origin[path] = origin
 		text, _ := ld.expandedText(path, item)
-		for _, value := range splitList(text) {
+		if ld.splitLists[text] == nil {
+			ld.splitLists[text] = splitList(text)
+		}
+		hasVariable := variableRef.MatchString(item.Value)
+		for _, value := range ld.splitLists[text] {
+			if !ld.spendValue() {
+				return
+			}
 			path = elementPath(key, v.Len())
-			ld.valueCount++
-			ld.origin[path] = origin
-			ld.redactExpansion(path, item.Value, value)
+			if ld.origin[path] = origin; hasVariable {
+				ld.redactExpansion(path, item.Value, value)
+			}
 			ld.setScalar(path, value, add())
 		}
 	}
@@ -231,6 +241,7 @@ func (ld *loader) decodeCommand(key string, n *yaml.Node, command *Command) {
 	if n.Kind == yaml.ScalarNode {
 		text, _ := ld.scalarText(key, n)
 		*command = strings.Fields(text)
+		ld.valueCount += len(*command)
 		if strings.ContainsFunc(text, isQuote) {
 			ld.warn(key, `is split at every space, and its quotes are passed to the program; write a list instead, like [/bin/echo, "two words"]`)
 		}
@@ -238,7 +249,7 @@ func (ld *loader) decodeCommand(key string, n *yaml.Node, command *Command) {
 	}
 	*command = make(Command, len(n.Content))
 	for i, item := range n.Content {
-		if ld.valueCount++; ld.valueCount > maxValues {
+		if !ld.spendValue(item) {
 			return
 		}
 		if item = resolveAlias(item); !isNull(item) {
@@ -262,10 +273,10 @@ func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string)
 		firstLine := make(map[string]int)
 		var sources []*yaml.Node
 		for i := 0; i < len(n.Content); i += 2 {
-			if ld.valueCount++; ld.valueCount > maxValues {
+			nameNode, value := n.Content[i], n.Content[i+1]
+			if !ld.spendValue(nameNode, value) {
 				return
 			}
-			nameNode, value := n.Content[i], n.Content[i+1]
 			switch name := standardName(nameNode.Value); {
 			case nameNode.Kind != yaml.ScalarNode:
 				keyError("?", nameNode.Line, "a key must be plain text; put quotes around a value that begins with [ or {")

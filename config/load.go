@@ -20,7 +20,6 @@ import (
 const (
 	maxFileSize   = 1 << 20
 	maxSecretSize = 64 << 10
-	maxValues     = 1 << 18 // one YAML alias can expand to thousands of values
 )
 
 // Load reads the configuration from the file at path and from the environment. With an empty path
@@ -95,16 +94,17 @@ func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, 
 		Config: Default(), getenv: getenv, lines: splitLines(text),
 		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
 		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool), bareNumbers: make(map[string]bool),
+		splitLists: make(map[string][]string),
 	}
 	if root != nil {
 		findAliased(root, d.aliased)
 		d.decodeStruct("", root, reflect.ValueOf(&d.Config).Elem())
 	}
-	if d.valueCount > maxValues {
-		return nil, fmt.Errorf("the configuration has more than %d values after expanding YAML aliases", maxValues)
-	}
 	d.applyEnvironment()
 	d.applyFlags(flags)
+	if err := d.expansionError(); err != nil {
+		return nil, err
+	}
 	d.applyURLMaster(d.resolveSentinelAddresses())
 	d.addSentinelEndpoint(flags.SentinelListen)
 	d.readSecrets()
@@ -129,10 +129,13 @@ func (ld *loader) result() (*Config, error) {
 // listeners[0].mode.
 type loader struct {
 	Config
-	origin     map[string]string // key -> the line, variable or flag that set it; unset keys are absent
-	hasError   map[string]bool   // keys that already have an error
-	errs       []error
-	valueCount int // number of values decoded so far
+	origin   map[string]string // key -> the line, variable or flag that set it; unset keys are absent
+	hasError map[string]bool   // keys that already have an error
+	errs     []error
+
+	valueCount   int                 // number of values decoded so far
+	expandedSize int64               // their size in bytes
+	splitLists   map[string][]string // results of splitList, which is too slow to repeat for each alias
 
 	texts              []textValue     // the string fields that have been set
 	bareNumbers        map[string]bool // durations that were written without a unit
@@ -195,7 +198,8 @@ func (ld *loader) originSuffix(key string) string {
 func keyAndParents(key string) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for yield(key) {
-			i := strings.LastIndexAny(key, ".[")
+			const maxParentLen = 256 // later separators are part of a name from the file
+			i := strings.LastIndexAny(key[:min(len(key), maxParentLen)], ".[")
 			if i < 0 {
 				return
 			}

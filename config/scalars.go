@@ -17,6 +17,9 @@ import (
 // setScalar sets v, which contains the default, from text. The type of v decides which forms are
 // accepted.
 func (ld *loader) setScalar(key, text string, v reflect.Value) {
+	if strings.Contains(text, "{{") && !ld.spend(slowValueSize) {
+		return
+	}
 	var err error
 	trimmed := trimValue(text)
 	switch t := v.Addr().Interface().(type) {

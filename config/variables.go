@@ -32,31 +32,35 @@ func (ld *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	var unset []string
 	text := variableRef.ReplaceAllStringFunc(raw, func(ref string) string {
 		name := ref[len("${") : len(ref)-len("}")]
-		if value := ld.getenv(name); value != "" {
+		if value := ld.getenv(name); !ld.spend(len(value)) {
+			return ""
+		} else if value != "" {
 			return value
 		}
 		unset = append(unset, name)
 		return ref
 	})
 	switch {
+	case !ld.spend(0):
+		return "", false
 	case len(unset) == 1:
 		ld.errorf(key, "the environment variable %s is not set, or is empty", unset[0])
 	case len(unset) > 1:
 		ld.errorf(key, "the environment variables %s are not set, or are empty", strings.Join(unset, ", "))
-	default:
+	case text != raw:
 		ld.redactExpansion(key, raw, text)
 	}
 	ld.hasUnsetVariable = ld.hasUnsetVariable || len(unset) > 0
 	return text, true
 }
 
-// redactExpansion hides text in the errors of key, if it comes from a variable in raw. The variable
+// redactExpansion hides text in the errors of key, because it comes from a variable in raw. The variable
 // may contain a secret that was meant for another key.
 func (ld *loader) redactExpansion(key, raw, text string) {
-	if variableRef.MatchString(raw) {
-		ld.redactors[key] = strings.NewReplacer(
-			strconv.Quote(text), "the value of "+strconv.Quote(raw),
-			strconv.Quote(trimValue(text)), "the value of "+strconv.Quote(raw),
-			"open "+text+":", "open "+raw+":")
+	const maxShown = 200 // each value of a list repeats it
+	if len(raw) > maxShown {
+		raw = raw[:maxShown] + "..."
 	}
+	shown := "the value of " + strconv.Quote(raw)
+	ld.redactors[key] = strings.NewReplacer(strconv.Quote(text), shown, strconv.Quote(trimValue(text)), shown, "open "+text+":", "open "+raw+":")
 }

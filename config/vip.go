@@ -66,7 +66,7 @@ func (ld *loader) checkVIPs() {
 		ld.checkVIPAddresses(i, v)
 		ld.checkVIPPeers(i, v)
 		ld.checkElection(i, v)
-		for j := range i {
+		for j, errs := 0, len(ld.errs); j < i && len(ld.errs) == errs; j++ { // an alias conflicts with all of its copies
 			ld.checkVIPConflict(i, v, j, &ld.VIP[j])
 		}
 	}
