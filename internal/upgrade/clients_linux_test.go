@@ -233,10 +233,16 @@ func (d *deployment) unreadRepliesScenario(c client) scenario {
 
 // startInterruptedPipeline leaves commands in flight for when the master is killed. The retryable
 // ones are held for the next master, and the -UNCERTAIN reply to the write is queued between them.
-func (d *deployment) startInterruptedPipeline(c client) (check func()) {
+// Only the releases send commands behind a blocking one. This tree holds them, so they all succeed.
+func (d *deployment) startInterruptedPipeline(c client, running binary) (check func()) {
 	d.block(c, "INCR u", "GET u")
 	return func() {
 		d.unblock(c)
+		if running.release == "" {
+			c.expect(":1")
+			c.expect(`"1"`)
+			return
+		}
 		if r := c.next(); !r.IsError() || !strings.Contains(r.Text, "UNCERTAIN the connection to the master was lost") {
 			d.t.Fatalf("%s: INCR = %v, want UNCERTAIN", c.name, r)
 		}

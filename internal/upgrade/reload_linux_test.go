@@ -71,7 +71,7 @@ func reloadDuringFailover(t *testing.T, tree, release binary) {
 			for _, setUp := range d.statefulScenarios() {
 				checks = append(checks, setUp())
 			}
-			checks = append(checks, d.startInterruptedPipeline(d.dial("interrupted", d.dedicatedAddr)))
+			checks = append(checks, d.startInterruptedPipeline(d.dial("interrupted", d.dedicatedAddr), binaries[0]))
 			for _, held := range d.heldClients() {
 				checks, sends = append(checks, held.check), append(sends, held.send)
 			}
@@ -101,7 +101,14 @@ func reloadDuringFailover(t *testing.T, tree, release binary) {
 
 			d.master = d.cluster.Nodes[1]
 			d.do("CONFIG", "SET", "replica-priority", "100")
-			must(t, d.cluster.Failover(t.Context()))
+			must(t, d.holdfast.Await(t.Context(), func() error {
+				// The Sentinel may fail over by itself, and then has no replica for a second failover.
+				if d.do("ROLE").([]any)[0] == "master" {
+					return nil
+				}
+				_, err := d.cluster.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", d.cluster.MasterName())
+				return err
+			}))
 			must(t, d.holdfast.AwaitReady(t.Context()))
 			for _, check := range checks {
 				check()
