@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"maps"
+	"math/bits"
 	"strconv"
 	"sync"
 
@@ -23,6 +24,10 @@ import (
 // cannot be 0, which ends a scan, so it is 0 with a server tag in the high bits. Servers ignore
 // those bits (dictScan, hashtableScan). All later cursors of that scan carry the tag, so any
 // holdfast process can check them without a table entry.
+//
+// Some clients keep only 32 bits of a cursor, and so lose the tag. A new scan must not depend on it.
+// If its cursor is also open on another server, it gets a variant of that cursor with an entry of its
+// own. A variant differs in bits 21 to 30, as far as they are above the size of the hash tables.
 
 const (
 	// A server tag occupies bits 36 to 52, which is above any hash table's size and still exact in
@@ -33,6 +38,10 @@ const (
 	noServer = serverTagLimit
 	// maxCursors is the maximum number of open cursors recorded per master.
 	maxCursors = 1 << 14
+	// restartVariant is a variant of cursor 0. It keeps a client that drops the tag from taking a
+	// restart for the end of the scan.
+	restartVariant = 1 << 30
+	maxVariants    = 1 << 10
 )
 
 // serverTag returns the tag of a View's server. It is never 0.
@@ -62,7 +71,8 @@ type OpenCursor struct {
 // cursorTable is a Cursors that all loops share.
 type cursorTable struct {
 	mu       sync.Mutex
-	exported bool // a new process has a copy, and may miss a later change of server
+	exported bool   // a new process has a copy, and may miss a later change of server
+	largest  uint64 // the largest cursor that a server has returned
 	Cursors
 }
 
@@ -114,6 +124,8 @@ func (c *cursorTable) isValid(sc scanRequest, server uint32) bool {
 	switch {
 	case sc.cursor == 0 || sc.serverTag() >= serverTagLimit: // no server returns a cursor this large
 		return true
+	case sc.cursor == restartVariant && c.isIgnored(restartVariant):
+		return true
 	case sc.serverTag() != 0:
 		return sc.serverTag() == uint64(server)
 	case c.Open[sc.cursorID(wildcardCursor)].Server == server:
@@ -143,6 +155,7 @@ func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) ui
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	tag := uint64(server) << serverTagShift
+	c.largest = max(c.largest, cursor)
 	if !c.isValid(sc, server) {
 		return tag // keep the entry: the client may miss this reply and retry
 	}
@@ -156,12 +169,45 @@ func (c *cursorTable) translate(sc scanRequest, server uint32, cursor uint64) ui
 	if cursor == 0 || cursor>>serverTagShift != 0 {
 		return cursor
 	}
-	id := sc.cursorID(cursor)
-	entry, known := c.Open[id]
-	if sc.serverTag() == uint64(server) || known && entry.Server != server || c.exported && c.First == noServer { // already tagged, or the table cannot tell
+	if sc.serverTag() == uint64(server) {
 		return tag | cursor
 	}
-	c.put(id, OpenCursor{server, entry.Scans + 1})
+	variant, recorded := c.recordVariant(sc, server, cursor)
+	if !recorded || c.exported && c.First == noServer { // this table, or that of the new process, cannot tell
+		return tag | variant
+	}
+	return variant
+}
+
+// recordVariant records and returns the first variant of cursor that no other server has open, which
+// is usually cursor itself. The entry of another server must stay, because its scan may continue at any
+// time.
+func (c *cursorTable) recordVariant(sc scanRequest, server uint32, cursor uint64) (variant uint64, ok bool) {
+	for i := range uint32(maxVariants) {
+		extra := uint64(bits.Reverse32(i) >> 1) // the highest bits first
+		if i > 0 && !c.isIgnored(extra&-extra) {
+			break
+		}
+		id := sc.cursorID(cursor | extra)
+		if entry, known := c.Open[id]; !known || entry.Server == server {
+			c.put(id, OpenCursor{server, entry.Scans + 1})
+			return cursor | extra, true
+		}
+	}
+	return cursor, false
+}
+
+// isIgnored reports whether a bit of a cursor is well above the size of the scanned hash tables. A scan
+// counts from the highest bit down, so even its first cursors are close to that size.
+func (c *cursorTable) isIgnored(bit uint64) bool { return c.largest < bit/8 }
+
+// markRestart adds restartVariant to a result of translate that restarts the scan.
+func (c *cursorTable) markRestart(cursor uint64) uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cursor%(1<<serverTagShift) == 0 && c.isIgnored(restartVariant) {
+		return cursor | restartVariant
+	}
 	return cursor
 }
 
@@ -192,7 +238,7 @@ func (u *upstream) rewriteCursor(cmd, reply []byte) (head []byte, n int) {
 	if next == cursor {
 		return nil, 0
 	}
-	text := strconv.FormatUint(next, 10)
+	text := strconv.FormatUint(u.backend.master.cursors.markRestart(next), 10)
 	return fmt.Appendf(nil, "*2\r\n$%d\r\n%s\r\n", len(text), text), len(reply) - len(rest)
 }
 
