@@ -122,6 +122,10 @@ func (p *Proxy) HandOver(ctx context.Context, send func([]Client) []bool) (resul
 			var detached []Client
 			l.runSync(func(l *loop) { detached, remaining = l.detachForHandover(remaining) })
 			if len(detached) == 0 {
+				detached = p.detachSilent()
+				remaining += len(detached)
+			}
+			if len(detached) == 0 {
 				continue
 			}
 			accepted := send(detached)

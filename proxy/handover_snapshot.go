@@ -182,6 +182,8 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 		return nil, err
 	case len(c.Files) != 1 && snap.Upstream == nil || len(c.Files) != 2 && snap.Upstream != nil:
 		return nil, fmt.Errorf("invalid client snapshot: unexpected number of file descriptors (%d)", len(c.Files))
+	case snap.SilentOn != "":
+		return p.acceptSilent(c.Files[0], snap, handoverRefused)
 	}
 	lis := p.findListener(snap.Listener, snap.Master)
 	if err := checkListener(snap, lis); err != nil {

@@ -33,6 +33,7 @@ type listener struct {
 	tls             *tlsAcceptor     // nil without TLS
 	endpoint        *endpoint.Server // nil unless the role is sentinel
 	access          accessFailures
+	silent          *silentConns
 	setups          sync.WaitGroup // counts the goroutines that run setUp
 	clients         atomic.Int64
 	registerAddress func(address string) // tells the dialers that the address belongs to holdfast and not to a node
@@ -51,7 +52,7 @@ type listener struct {
 
 func newListener(p *Proxy, cfg config.Listener, redis config.Login, m *master) *listener {
 	return &listener{proxy: p, cfg: cfg, redisLogin: redis, master: m, tunnel: cfg.Mode == config.Tunnel, shared: cfg.Mode == config.Shared, guardsWrites: guardsWrites(cfg),
-		confirmsReads: cfg.Consistency == config.Strong && cfg.Acknowledge != config.AckMaster, readsReplicas: readsReplicas(cfg)}
+		confirmsReads: cfg.Consistency == config.Strong && cfg.Acknowledge != config.AckMaster, readsReplicas: readsReplicas(cfg), silent: newSilentConns()}
 }
 
 // readsReplicas reports whether the listener spreads read-only commands over the replicas. A
@@ -90,7 +91,11 @@ const maxBindRetryInterval = 100 * time.Millisecond
 // because another process may be about to release it. Clients that are being set up continue until
 // handshakeCtx is done.
 func (lis *listener) serve(ctx, handshakeCtx context.Context) {
-	defer lis.setups.Wait()
+	defer func() {
+		<-handshakeCtx.Done() // until then, a handover can add setups
+		lis.silent.close()
+		lis.setups.Wait()
+	}()
 	defer lis.proxy.acceptors.Done()
 	if lis.endpoint != nil {
 		defer lis.endpoint.Drain() // its clients are not handed over; they reconnect
@@ -184,12 +189,12 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 		lis.assignToLoop(acceptedConn{fd: fd})
 		return
 	}
-	lis.setups.Go(func() { lis.setUp(ctx, fd, expectHeader) })
+	lis.setups.Go(func() { lis.setUp(ctx, fd, expectHeader, false) })
 }
 
 // exceededLimit returns the name of the limit that a new client exceeds, or "". The count already
 // includes that client. At a limit, it first tries to evict a client whose TLS handshake is
-// incomplete.
+// incomplete, or whose PROXY header has not begun.
 func (lis *listener) exceededLimit(clients int64) (limit string) {
 	p, b := lis.proxy, lis.proxy.fds.budget()
 	switch {
@@ -203,7 +208,7 @@ func (lis *listener) exceededLimit(clients int64) (limit string) {
 		return "LimitNOFILE"
 	}
 	// Evicted clients keep their descriptors open until their goroutines run.
-	if p.fds.numOpen() <= b.shortLived && p.tlsLimits.EvictOne() {
+	if p.fds.numOpen() <= b.shortLived && (p.tlsLimits.EvictOne() || p.evictSilent()) {
 		return ""
 	}
 	return limit

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 // A listener's networks and proxy_protocol decide who may connect, and which address counts as the
 // client's. Both are applied once for each connection.
 
-// proxyHeaderTimeout is how long a load balancer may take to send its header. The specification
+// proxyHeaderTimeout is how long a load balancer may take to finish its header. The specification
 // asks for at least 3 seconds, to cover a retransmission.
 const proxyHeaderTimeout = 5 * time.Second
 
@@ -84,13 +85,17 @@ func (lis *listener) checkPeer(fd int) (expectHeader, ok bool) {
 // readProxyHeader reads the header of a load balancer and returns the address of its client. For a
 // header without one, that is the load balancer's own. ok is false if the connection must be
 // closed.
-func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender netip.AddrPort) (client netip.AddrPort, ok bool) {
+func (lis *listener) readProxyHeader(ctx context.Context, nc net.Conn, sender netip.AddrPort, handoverRefused bool) (client netip.AddrPort, ok bool) {
+	defer context.AfterFunc(ctx, func() { nc.Close() })()
+	first := lis.silent.awaitInput(nc, handoverRefused)
+	if first == nil {
+		return client, false
+	}
 	_ = nc.SetReadDeadline(time.Now().Add(proxyHeaderTimeout))
 	defer nc.SetReadDeadline(time.Time{})
-	defer context.AfterFunc(ctx, func() { nc.Close() })()
 	// A TCP health check closes without sending a command, and is not worth a report.
 	hasLeft := func(err error) bool { return ctx.Err() != nil || err == io.EOF || errors.Is(err, syscall.ECONNRESET) }
-	client, err := proxyheader.Read(nc)
+	client, err := proxyheader.Read(io.MultiReader(bytes.NewReader(first), nc))
 	switch {
 	case hasLeft(err):
 		return client, false

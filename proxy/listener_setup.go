@@ -13,30 +13,30 @@ import (
 
 // setUp does the steps of accepting a client that may block: it reads the PROXY header and runs the
 // TLS handshake. It then passes the client to a loop or to the Sentinel endpoint. It runs in its
-// own goroutine, and takes ownership of fd.
-func (lis *listener) setUp(ctx context.Context, fd int, expectHeader bool) {
+// own goroutine, and takes ownership of fd. For handoverRefused, see acceptSnapshot.
+func (lis *listener) setUp(ctx context.Context, fd int, expectHeader, handoverRefused bool) {
 	peer := sys.PeerAddress(fd)
 	if expectHeader && !peer.IsValid() { // reset since checkPeer
 		lis.reject(fd)
 		return
 	}
-	nc, err := sys.FileConn(fd)
+	nc, err := sys.FileConn(fd) // enables keepalives, which end a silent connection whose peer is gone
 	if err != nil {
 		lis.releaseClientSlot()
 		lis.logSetupError(peer, err)
 		return
 	}
-	if !lis.setUpConn(ctx, nc, peer, expectHeader) {
+	if !lis.setUpConn(ctx, nc, peer, expectHeader, handoverRefused) {
 		nc.Close()
 		lis.releaseClientSlot()
 	}
 }
 
 // setUpConn reports whether the client has a new owner.
-func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.AddrPort, expectHeader bool) (ok bool) {
+func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.AddrPort, expectHeader, handoverRefused bool) (ok bool) {
 	var conn acceptedConn
 	if expectHeader {
-		if peer, ok = lis.readProxyHeader(ctx, nc, peer); !ok {
+		if peer, ok = lis.readProxyHeader(ctx, nc, peer, handoverRefused); !ok {
 			return false
 		}
 		conn.proxiedPeer = &peer

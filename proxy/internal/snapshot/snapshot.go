@@ -53,6 +53,10 @@ type Session struct {
 
 	SubscribedOn *Master `json:"SubscribedOn,omitempty"` // the master that a subscriber has lost; releases up to 6eed6d8 ignore it
 
+	// SilentOn replaces Listener for a connection whose PROXY header has not begun. Releases up to
+	// 6eed6d8 find no listener for it, and so leave it with the sender.
+	SilentOn string `json:"SilentOn,omitempty"`
+
 	Stats [4]uint64 `json:"Record,omitzero"` // connection time in Unix nanoseconds, commands, bytes in, bytes out
 
 	RelayedBy *Endpoints `json:"Via,omitempty"`
