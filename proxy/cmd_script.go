@@ -1,12 +1,18 @@
 package proxy
 
 import (
+	"bytes"
+	"cmp"
+	"context"
+	"sync"
 	"time"
 
 	"github.com/rs/zerolog"
 
+	"holdfast/config"
 	"holdfast/loglimit"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 )
 
@@ -17,10 +23,45 @@ import (
 // scriptCopies are the copies of one session, by the number of the command; see sessionStats.commands.
 type scriptCopies struct{ byCommand map[uint32]*scriptCopy }
 
+// scriptCopy keeps a script in chunks, which are reused. The garbage of a growing slice and of dropped
+// copies would be several times the limit.
 type scriptCopy struct {
-	body   []byte
-	size   int // more than len(body) while the script is being streamed
-	isLoad bool
+	chunks   [][]byte
+	size     int
+	received int // less than size while the script is being streamed
+	isLoad   bool
+}
+
+const scriptChunkSize = 32 << 10
+
+var scriptChunks = sync.Pool{New: func() any { return new([scriptChunkSize]byte) }}
+
+// extend adds the bytes of more that belong to the script. At the limit, it drops the copy.
+func (c *scriptCopy) extend(more []byte, cache *connect.ScriptCache) {
+	for len(more) > 0 && c.received < c.size {
+		offset := c.received % scriptChunkSize
+		switch size := min(c.size-c.received, scriptChunkSize); {
+		case offset > 0:
+		case !cache.Reserve(size, c.size):
+			c.drop(cache)
+			return
+		case size == scriptChunkSize:
+			c.chunks = append(c.chunks, scriptChunks.Get().(*[scriptChunkSize]byte)[:])
+		default:
+			c.chunks = append(c.chunks, make([]byte, size))
+		}
+		n := copy(c.chunks[len(c.chunks)-1][offset:], more)
+		c.received, more = c.received+n, more[n:]
+	}
+}
+
+func (c *scriptCopy) drop(cache *connect.ScriptCache) {
+	for _, chunk := range c.chunks {
+		if cache.Release(len(chunk)); len(chunk) == scriptChunkSize {
+			scriptChunks.Put((*[scriptChunkSize]byte)(chunk))
+		}
+	}
+	*c = scriptCopy{}
 }
 
 // copyScript copies the script of cmd, a command of kind Script that may be incomplete. seq is its
@@ -47,16 +88,9 @@ func (s *session) scriptCopy(seq uint32) *scriptCopy {
 
 // extendScriptCopy handles more bytes of a command, whose script may be incomplete.
 func (s *session) extendScriptCopy(seq uint32, more []byte) {
-	c, cache := s.scriptCopy(seq), &s.backend.master.server.Scripts
-	if c == nil || len(c.body) == c.size {
-		return
+	if c := s.scriptCopy(seq); c != nil {
+		c.extend(more, &s.backend.master.server.Scripts)
 	}
-	if more = more[:min(len(more), c.size-len(c.body))]; cache.Reserve(len(more), c.size) {
-		c.body = append(c.body, more...)
-		return
-	}
-	cache.Release(len(c.body))
-	*c = scriptCopy{}
 }
 
 // copyPendingScripts is called before the pending queue drops the bytes of its commands.
@@ -78,7 +112,7 @@ func (s *session) dropScriptCopies() {
 		return
 	}
 	for _, c := range s.extra.scripts.byCommand {
-		s.backend.master.server.Scripts.Release(len(c.body))
+		c.drop(&s.backend.master.server.Scripts)
 	}
 	s.extra.scripts = nil
 }
@@ -89,15 +123,48 @@ func (s *session) observeScript(reply []byte) {
 	cache, seq := &s.backend.master.server.Scripts, s.stopwatch.answered+1
 	switch c, cmd := s.scriptCopy(seq), s.pending.CurrentCommand(); {
 	case c != nil:
-		if len(c.body) == c.size {
-			cache.ObserveScript(c.body, c.isLoad, reply)
+		switch {
+		case c.received < c.size:
+		case s.state.InMulti() && reply == nil:
+			cache.ObserveQueuedScript(bytes.Join(c.chunks, nil), c.isLoad)
+		default:
+			cache.ObserveScript(bytes.Join(c.chunks, nil), c.isLoad, reply)
 		}
-		cache.Release(len(c.body))
+		c.drop(cache)
 		delete(s.extra.scripts.byCommand, seq)
 	case s.state.InMulti() && reply == nil:
 		cache.ObserveQueued(cmd)
 	default:
 		cache.Observe(cmd, reply)
+	}
+	s.offerScriptLogin()
+}
+
+// observeScriptError updates the cache for an error reply to the current command, of any kind.
+func (s *session) observeScriptError(e *inflight.Entry, reply []byte) {
+	if e.Kind == command.Script || bytes.HasPrefix(reply, []byte("-NOSCRIPT ")) && command.CalledSHA(s.pending.CurrentCommand()) != nil {
+		s.observeScript(reply)
+	}
+}
+
+// watchScripts removes flushed scripts from the master's cache until ctx is done.
+func (p *Proxy) watchScripts(ctx context.Context, m *master) {
+	connect.WatchScripts(ctx, connect.Spec{
+		Purpose: connect.Shared, Plan: connect.Plan{Login: p.redisLogin},
+		Nodes: p.nodes, Timeout: p.nodeTimeout, Role: m.role, Tracker: m.tracker, Server: &m.server,
+	})
+}
+
+// offerScriptLogin lets holdfast check for flushed scripts with the session's login.
+func (s *session) offerScriptLogin() {
+	switch cache := &s.backend.master.server.Scripts; {
+	case !cache.NeedsLogin() || s.isUnauthenticated():
+	case s.state.Identity() == nil:
+		cache.OfferLogin(s.listener.upstreamLogin())
+	default:
+		// An empty password would skip the login. Its user has nopass, and so accepts any other.
+		id := s.state.Identity()
+		cache.OfferLogin(config.Login{Username: id.User, Password: config.Secret(cmp.Or(id.Pass, "nopass"))})
 	}
 }
 

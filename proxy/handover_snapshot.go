@@ -281,6 +281,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 		return s
 	}
 	l.updateRetainedBytes(s)
+	s.offerScriptLogin()
 	if snap.Upstream != nil {
 		l.restoreUpstream(s, files[1], snap.Upstream, pending)
 	} else {

@@ -206,6 +206,7 @@ func (p *Proxy) Run(ctx context.Context) {
 	for _, m := range p.masters {
 		helpers.Go(func() { p.watchViews(watchCtx, m) })
 		helpers.Go(func() { p.watchFailoverAlerts(watchCtx, m) })
+		helpers.Go(func() { p.watchScripts(watchCtx, m) })
 	}
 	for _, l := range p.loops {
 		p.running.Go(l.run)

@@ -160,8 +160,8 @@ func (l *loop) processSpecialReply(u *upstream, e *inflight.Entry, typ byte, fra
 		if typ != '-' {
 			u.applySuccess(e)
 			l.refreshServerInfo(s)
-		} else if e.Kind == command.Script {
-			s.observeScript(frame)
+		} else {
+			s.observeScriptError(e, frame)
 		}
 	}
 	if e.Kind != command.Client {

@@ -9,6 +9,7 @@ import (
 // refreshServerInfo fetches the node's command table and limits again, in the background and with the
 // session's login, if they may have changed.
 func (l *loop) refreshServerInfo(s *session) {
+	s.offerScriptLogin()
 	m, v, ctx := s.backend.master, s.backend.view, s.backend.ctx
 	if !m.server.Outdated() || !v.Serving() || s.isUnauthenticated() || !m.server.BeginRefresh(v, sessionKey(s).user) {
 		return

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"holdfast/proxy/command"
 	"holdfast/resp"
@@ -30,8 +31,13 @@ type ScriptCache struct {
 	unnamed  scriptList
 	reported map[digest]bool // the scripts that gaps.Unknown has counted
 	gaps     ScriptGaps
+	loadedOn holder // the process that clients were last attached to
+	clock    uint64 // see presence.seen
 
 	reserved atomic.Int64 // see Reserve
+	watcher  atomic.Pointer[scriptWatcher]
+	logins   scriptLogins
+	used     atomic.Bool // a script has been cached
 }
 
 // Limits of the cache. The least recently used script is evicted first, but never the only one.
@@ -55,14 +61,16 @@ func parseDigest(sha []byte) (d digest, ok bool) {
 	return d, err == nil
 }
 
-// script is a cached script. body and sum never change.
+// script is a cached script. body, sum and replicaSHA never change.
 type script struct {
-	body      string
-	sum       digest
-	named     bool
-	element   *list.Element
-	exported  bool
-	refusedBy string // the node that dropped the connection while this script was being loaded
+	body       string
+	sum        digest
+	named      bool
+	element    *list.Element
+	exported   bool
+	refusedBy  string // the node that dropped the connection while this script was being loaded
+	replicaSHA func() string
+	presence
 }
 
 // scriptList is a list of scripts, least recently used first.
@@ -96,6 +104,8 @@ func (sc *ScriptCache) Observe(cmd, reply []byte) {
 	case command.CalledSHA(cmd) != nil:
 		if !isError(reply) {
 			sc.observeCall(args[1])
+		} else if bytes.HasPrefix(reply, []byte("-NOSCRIPT ")) {
+			sc.observeNoScript(args[1])
 		}
 	case !command.Is(args[0], "script"):
 		if !isError(reply) || hasValidKeyCount(args) {
@@ -115,7 +125,16 @@ func (sc *ScriptCache) Observe(cmd, reply []byte) {
 // loading the script of a discarded transaction does no harm.
 func (sc *ScriptCache) ObserveQueued(cmd []byte) {
 	if start, size, isLoad := command.LocateScript(cmd); size > 0 {
-		sc.ObserveScript(cmd[start:start+size], isLoad, nil)
+		sc.ObserveQueuedScript(cmd[start:start+size], isLoad)
+	}
+}
+
+// ObserveQueuedScript is ObserveQueued for the script of an EVAL or SCRIPT LOAD.
+func (sc *ScriptCache) ObserveQueuedScript(body []byte, isLoad bool) {
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	if s := sc.addLocked(body, isLoad); s != nil {
+		s.queuedAt = time.Now()
 	}
 }
 
@@ -146,7 +165,7 @@ func hasValidKeyCount(evalArgs [][]byte) bool {
 }
 
 // Use records that a client calls a script by its digest. It reports whether Observe needs the
-// reply, which shows whether the master has a script that the cache lacks.
+// reply, which shows whether the master has the script.
 func (sc *ScriptCache) Use(sha []byte) (needsReply bool) {
 	sum, ok := parseDigest(sha)
 	if !ok {
@@ -154,7 +173,10 @@ func (sc *ScriptCache) Use(sha []byte) (needsReply bool) {
 	}
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return sc.useLocked(sum) == nil && !sc.reported[sum]
+	if s := sc.useLocked(sum); s != nil {
+		return s.wantsCall || s.missing()
+	}
+	return !sc.reported[sum]
 }
 
 // observeCall records a successful EVALSHA.
@@ -162,7 +184,12 @@ func (sc *ScriptCache) observeCall(sha []byte) {
 	sum, ok := parseDigest(sha)
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	if !ok || sc.useLocked(sum) != nil || sc.reported[sum] {
+	if !ok || sc.reported[sum] {
+		return
+	}
+	if s := sc.useLocked(sum); s != nil {
+		sc.seenLocked(s, sc.loadedOn)
+		s.calledAt, s.wantsCall = time.Now(), false
 		return
 	}
 	if sc.reported == nil || len(sc.reported) == maxReported {
@@ -173,19 +200,36 @@ func (sc *ScriptCache) observeCall(sha []byte) {
 	sc.gaps.LastSHA = sum.String()
 }
 
+// ReplicaSuffix is appended to a script that is sent to a replica, to give it another digest.
+const ReplicaSuffix = "\n--holdfast"
+
+// ReplicaSHA returns the digest that a cached script has with ReplicaSuffix, or "". Like Body, it counts
+// as a use.
+func (sc *ScriptCache) ReplicaSHA(sha []byte) string {
+	s := sc.lookUp(sha)
+	if s == nil {
+		return ""
+	}
+	return s.replicaSHA()
+}
+
 // Body returns the cached script with the given SHA1 digest, which is in hexadecimal of either case.
 // It counts as a use.
 func (sc *ScriptCache) Body(sha []byte) (body string, ok bool) {
-	sum, ok := parseDigest(sha)
-	if !ok {
-		return "", false
-	}
-	sc.mu.Lock()
-	defer sc.mu.Unlock()
-	if s := sc.useLocked(sum); s != nil {
+	if s := sc.lookUp(sha); s != nil {
 		return s.body, true
 	}
 	return "", false
+}
+
+func (sc *ScriptCache) lookUp(sha []byte) *script {
+	sum, ok := parseDigest(sha)
+	if !ok {
+		return nil
+	}
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	return sc.useLocked(sum)
 }
 
 // Has reports whether the master is known to have the script of an EVAL command.
@@ -197,7 +241,8 @@ func (sc *ScriptCache) Has(cmd []byte) bool {
 func (sc *ScriptCache) has(body []byte) bool {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	return sc.byBody[string(body)] != nil
+	s := sc.byBody[string(body)]
+	return s != nil && !s.missing()
 }
 
 // Reserve accounts for n more bytes of scripts that wait for a reply outside the cache. total is the
@@ -221,20 +266,30 @@ func (sc *ScriptCache) Release(n int) { sc.reserved.Add(-int64(n)) }
 func (sc *ScriptCache) add(body []byte, named bool) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
+	sc.addLocked(body, named)
+}
+
+// addLocked returns nil for a script that cannot be cached.
+func (sc *ScriptCache) addLocked(body []byte, named bool) *script {
 	if s := sc.byBody[string(body)]; s != nil {
 		sc.touchLocked(s, named)
-		return
+		sc.seenLocked(s, sc.loadedOn)
+		return s
 	}
 	if len(body) == 0 || len(body) > maxNamedBytes {
-		return
+		return nil
 	}
 	if sc.byBody == nil {
+		sc.used.Store(true)
 		sc.byBody, sc.bySHA = map[string]*script{}, map[digest]*script{}
 	}
 	s := &script{body: string(body), sum: sha1.Sum(body), named: named}
+	s.replicaSHA = sync.OnceValue(func() string { return digest(sha1.Sum([]byte(s.body + ReplicaSuffix))).String() })
 	sc.byBody[s.body], sc.bySHA[s.sum] = s, s
 	delete(sc.reported, s.sum)
 	sc.linkLocked(s)
+	sc.seenLocked(s, sc.loadedOn)
+	return s
 }
 
 // useLocked records a call by digest, and returns the script or nil.
@@ -272,14 +327,18 @@ func (sc *ScriptCache) linkLocked(s *script) {
 	s.element = l.PushBack(s)
 	for l.bytes += len(s.body); l.Len() > maxScripts || l.bytes > maxBytes && l.Len() > 1; {
 		oldest := l.Front().Value.(*script)
-		sc.unlinkLocked(oldest)
-		delete(sc.byBody, oldest.body)
-		delete(sc.bySHA, oldest.sum)
+		sc.removeLocked(oldest)
 		if oldest.named {
 			sc.gaps.Dropped++
 			sc.gaps.LastSHA = oldest.sum.String()
 		}
 	}
+}
+
+func (sc *ScriptCache) removeLocked(s *script) {
+	sc.unlinkLocked(s)
+	delete(sc.byBody, s.body)
+	delete(sc.bySHA, s.sum)
 }
 
 func (sc *ScriptCache) unlinkLocked(s *script) {
@@ -288,14 +347,16 @@ func (sc *ScriptCache) unlinkLocked(s *script) {
 	l.bytes -= len(s.body)
 }
 
-// locked yields the scripts, the least valuable first, with the cache locked.
+// locked yields the scripts, the least valuable first, with the cache locked. The caller may remove
+// the current one.
 func (sc *ScriptCache) locked() iter.Seq[*script] {
 	return func(yield func(*script) bool) {
 		sc.mu.Lock()
 		defer sc.mu.Unlock()
 		for _, l := range []*scriptList{&sc.unnamed, &sc.named} {
-			for e := l.Front(); e != nil; e = e.Next() {
-				if !yield(e.Value.(*script)) {
+			for e := l.Front(); e != nil; {
+				s := e.Value.(*script)
+				if e = e.Next(); !yield(s) {
 					return
 				}
 			}
@@ -306,7 +367,9 @@ func (sc *ScriptCache) locked() iter.Seq[*script] {
 // All returns the cached scripts, the least valuable first.
 func (sc *ScriptCache) All() (bodies []string) {
 	for s := range sc.locked() {
-		bodies = append(bodies, s.body)
+		if !s.missing() {
+			bodies = append(bodies, s.body)
+		}
 	}
 	return bodies
 }
@@ -329,7 +392,7 @@ type Script struct {
 func (sc *ScriptCache) Export(onlyNew bool) (scripts []Script) {
 	var selected []script
 	for s := range sc.locked() {
-		if !onlyNew || !s.exported {
+		if !s.missing() && (!onlyNew || !s.exported) {
 			selected, s.exported = append(selected, *s), true
 		}
 	}

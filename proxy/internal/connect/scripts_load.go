@@ -22,7 +22,12 @@ const (
 // permission.
 func (h *handshake) loadScripts(ctx context.Context) (denied bool, err error) {
 	cache, process := &h.Server.Scripts, h.View.Master+" "+h.View.RunID
+	cache.awaitLastCheck(ctx, h.View)
+	cache.resolveMissing(holderOf(h.View))
 	scripts := cache.loadableBy(process)
+	cache.mu.Lock()
+	cache.loadedOn = holderOf(h.View)
+	cache.mu.Unlock()
 	for len(scripts) > 0 && !denied {
 		n, size := 1, len(scripts[0].body)
 		for ; n < len(scripts) && size+len(scripts[n].body) <= scriptBatchBytes; n++ {
@@ -40,6 +45,9 @@ func (h *handshake) loadScripts(ctx context.Context) (denied bool, err error) {
 		}
 		if err != nil {
 			return false, err
+		}
+		if !denied {
+			cache.recordLoaded(scripts[:n], holderOf(h.View))
 		}
 		scripts = scripts[n:]
 	}
@@ -72,10 +80,10 @@ func (h *handshake) loadBatch(scripts []*script) (denied bool, err error) {
 	return denied, err
 }
 
-// loadableBy returns the scripts that a node's process has not refused.
+// loadableBy returns the scripts that a node's process has not refused, except flushed ones.
 func (sc *ScriptCache) loadableBy(process string) (scripts []*script) {
 	for s := range sc.locked() {
-		if s.refusedBy != process {
+		if s.refusedBy != process && !s.missing() {
 			scripts = append(scripts, s)
 		}
 	}
