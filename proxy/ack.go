@@ -41,6 +41,7 @@ type ackTracker struct {
 	sessions      []*session     // sessions with unconfirmed replies
 	requestSeq    uint64         // number of requests started so far
 	requestView   *sentinel.View // whose master the request in flight asks; nil if there is none
+	checksRights  bool           // that request is only for the rights, and waits for no replica
 	waitFor       int            // the count for the next WAIT
 	control       *controlConn   // nil if not connected
 	lastRequestAt instant        // when the last request was started
@@ -49,6 +50,7 @@ type ackTracker struct {
 
 	view     *sentinel.View // the most recent serving View, if there has been one
 	replicas replicaSupply
+	rights   ackRights
 	replication.Progress
 }
 
@@ -78,23 +80,27 @@ func (l *loop) sendAckRequests() {
 // shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
 // Polling continues while the master is fenced, because the failover may be aborted.
 func (acks *ackTracker) shouldPoll(now instant) bool {
-	return (acks.HasUnreplicated() || acks.replicas.lacking || acks.replicas.isOutdated(acks.view.ReplicaSet(), acks.listener)) &&
+	return (acks.rights.checkWanted || acks.HasUnreplicated() || acks.replicas.lacking || acks.replicas.isOutdated(acks.view.ReplicaSet(), acks.listener)) &&
 		!acks.backend.view.MayHaveReplaced(acks.view, now.Time())
 }
 
 // startRequest sets up the next ack request if one is due, and reports whether it did.
 func (acks *ackTracker) startRequest(now instant) bool {
+	interval := tickInterval
+	if acks.rights.refusal != "" {
+		interval = refusedPollInterval
+	}
 	switch {
 	case acks.requestInFlight() || acks.retry.isActive(now):
 		return false
 	case len(acks.sessions) > 0:
 		acks.requestView = acks.sessions[0].out.unconfirmed.writes[0].view
-	case acks.shouldPoll(now) && now.Sub(acks.lastRequestAt) >= tickInterval:
+	case acks.shouldPoll(now) && now.Sub(acks.lastRequestAt) >= interval:
 		acks.requestView = acks.view
 	default:
 		return false
 	}
-	acks.lastRequestAt = now
+	acks.lastRequestAt, acks.checksRights = now, acks.rights.checkWanted && len(acks.sessions) == 0
 	acks.requestSeq++
 	acks.StartRequest(acks.requestSeq)
 	return true
@@ -119,13 +125,17 @@ func (l *loop) onAckResult(acks *ackTracker, result *ackResult, err error) {
 		acks.retry.delay(l.now, ackRetryDelay)
 	case err != nil:
 		acks.retry.delay(l.now, ackRetryDelay)
-		l.recordSupply(acks, set, acks.replicas.last, set.Lacks(acks.listener.cfg.Acknowledge))
+		l.recordRights(acks, err)
+		l.recordSupply(acks, set, acks.replicas.last, acks.rights.refusal != "" || set.Lacks(acks.listener.cfg.Acknowledge))
+	case acks.checksRights: // the replicas had no time to answer
+		l.recordRights(acks, nil)
 	default:
 		c := set.Confirm(result.replicas, acks.listener.cfg.Acknowledge, result.target)
 		confirmedSeq, acks.waitFor = acks.RecordResult(result.target, c.Offset), c.WaitFor
 		if confirmedSeq < acks.requestSeq { // otherwise WAIT could keep returning at once, with replicas that do not count
 			acks.waitFor = max(c.WaitFor, result.acked+1)
 		}
+		l.recordRights(acks, nil)
 		l.recordSupply(acks, set, c, c.Lacks())
 	}
 	l.releaseConfirmed(acks, func(w *unconfirmedWrite) bool {
@@ -143,7 +153,7 @@ func (l *loop) applyViewToAcks(backend *backend) {
 		}
 		if otherMaster(backend.view, acks.view) {
 			l.cancelAckRequest(acks)
-			acks.Progress, acks.replicas, acks.waitFor = replication.Progress{}, replicaSupply{}, 0
+			acks.Progress, acks.replicas, acks.rights, acks.waitFor = replication.Progress{}, replicaSupply{}, ackRights{}, 0
 		}
 		acks.view = backend.view
 	}

@@ -82,6 +82,8 @@ func (l *loop) admit(s *session, needs replicaNeeds) admission {
 		return admitLater
 	case supply == supplyShort && refuses, needs&needsReplication != 0 && acks.UnreplicatedFor(l.now.Time()) > time.Duration(lis.cfg.MaxUnreplicated):
 		return admitNever
+	case refuses && acks.rights.needCheck(l.now) && !s.hasWaitedForReplicas():
+		return admitLater
 	}
 	return admitNow
 }
@@ -95,7 +97,7 @@ func (s *session) hasWaitedForReplicas() bool {
 // endReplicaWait is called when a hold expires. A command that waits for replicas, but may succeed
 // without them, is then sent rather than refused. It reports whether the session continues.
 func (l *loop) endReplicaWait(s *session) bool {
-	if s.wait.reason != waitReplicas || s.hasWaitedForReplicas() {
+	if reason, _ := l.blockedOn(s); reason != waitReplicas || s.hasWaitedForReplicas() {
 		return false
 	}
 	s.editExtras().replicaWaitEndedAt = l.now
@@ -115,7 +117,7 @@ func (s *session) isBelowMinReplicas(now instant) bool {
 
 // mayAwaitReplicas reports whether any command of the session could have to wait for replicas.
 func (l *loop) mayAwaitReplicas(s *session) bool {
-	return s.isBelowMinReplicas(l.now) || s.listener.guardsWrites && s.ackTracker().supply(l.now) != supplyEnough
+	return s.isBelowMinReplicas(l.now) || s.listener.guardsWrites && (s.ackTracker().supply(l.now) != supplyEnough || s.ackTracker().rights.needCheck(l.now))
 }
 
 // admitCommand decides about the session's next command. If that must wait for replicas, it records
@@ -159,13 +161,17 @@ func (l *loop) pendingAwaitReplicas(s *session) bool {
 			needs |= s.listener.needsOf(&r)
 		}
 	}
-	return l.admit(s, needs) == admitLater
+	a := l.admit(s, needs)
+	return a == admitLater || a == admitNever && s.ackTracker().rights.refusal != ""
 }
 
 // describeAwaitedReplicas says why a session waits with waitReplicas.
 func (s *session) describeAwaitedReplicas(now instant) string {
 	if s.isBelowMinReplicas(now) || !s.listener.guardsWrites {
 		return s.backend.view.Master + " has fewer replicas than min-replicas-to-write"
+	}
+	if rights := &s.ackTracker().rights; rights.refusal != "" {
+		return rights.explain()
 	}
 	return s.backend.view.Master + " has too few replicas (" + s.ackTracker().describeShortage() + ")"
 }

@@ -42,9 +42,13 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 		return
 	}
 	request := append(cc.request[:0], acks.barrier()...)
-	cc.result = ackResult{awaitsBarrier: len(request) > 0, replicas: cc.result.replicas[:0]}
+	cc.result = ackResult{awaitsBarrier: len(request) > 0, needsBarrier: acks.listener.confirmsReads, replicas: cc.result.replicas[:0]}
 	request = append(request, cmdRole...)
-	request = resp.AppendRequest(request, "WAIT", strconv.Itoa(max(acks.waitFor, int(acks.listener.cfg.Acknowledge), 1)), ackWaitTimeoutArg)
+	count := max(acks.waitFor, int(acks.listener.cfg.Acknowledge), 1)
+	if acks.checksRights {
+		count = 0
+	}
+	request = resp.AppendRequest(request, "WAIT", strconv.Itoa(count), ackWaitTimeoutArg)
 	cc.request, cc.written, cc.sentAt = append(request, cmdRole...), 0, l.now
 	l.flushControlConn(cc)
 }
@@ -118,6 +122,7 @@ func (l *loop) handleAckReply(cc *controlConn, in *replyBuffer) bool {
 // ackResult is the result of an ack request.
 type ackResult struct {
 	awaitsBarrier bool                  // the next reply is that to the barrier
+	needsBarrier  bool                  // otherwise the master may lack that command; see barrier
 	replies       int                   // number of replies after that
 	target        int64                 // the offset that covers all writes made before the request
 	acked         int                   // the reply to WAIT
@@ -127,6 +132,9 @@ type ackResult struct {
 // add records the next reply to an ack request, and reports whether it was the last.
 func (r *ackResult) add(reply node.Reply) (done bool, err error) {
 	if err := reply.Err(); err != nil || r.awaitsBarrier {
+		if r.awaitsBarrier && !r.needsBarrier && isUnknownToNode(err) {
+			err = nil
+		}
 		r.awaitsBarrier = false
 		return false, err
 	}

@@ -50,6 +50,8 @@ func (r *replicaSupply) isOutdated(set *sentinel.ReplicaSet, lis *listener) bool
 func (acks *ackTracker) supply(now instant) supplyState {
 	r, lis, set := &acks.replicas, acks.listener, acks.view.ReplicaSet()
 	switch {
+	case acks.rights.refusal != "":
+		return supplyShort
 	case !r.lacking && !r.isOutdated(set, lis):
 		return supplyEnough
 	case acks.awaitsReplicas(set, now):
@@ -124,6 +126,9 @@ func (acks *ackTracker) describeShortage() string {
 // noReplicasError returns the error reply to a refused command, including the reason.
 func (acks *ackTracker) noReplicasError(now instant) []byte {
 	lis := acks.listener
+	if acks.rights.refusal != "" {
+		return []byte("-NOREPLICAS " + acks.rights.explain() + "; the command was not executed\r\n")
+	}
 	if age := acks.UnreplicatedFor(now.Time()); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
 		return fmt.Appendf(nil, "-NOREPLICAS a write made %v ago has not been replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
 	}

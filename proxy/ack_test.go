@@ -147,7 +147,7 @@ func TestAckRequestsWorkWithMinimalACL(t *testing.T) {
 func TestFailingAckRequestsAreRateLimited(t *testing.T) {
 	const limit = 500 * time.Millisecond
 	env, a, _, _ := newScriptedAckEnv(t, withAcknowledge(1, limit))
-	a.Handle("WAIT", redistest.Raw("-NOPERM\r\n"))
+	a.Handle("WAIT", redistest.Raw("-ERR not now\r\n"))
 	before := a.CountCommands("WAIT")
 	c, start := env.dial(), time.Now()
 	c.sendCommand("INCR", "n")
@@ -408,6 +408,7 @@ func newScriptedAckEnv(t *testing.T, options ...func(*config.Config)) (env *test
 	eventually(t, "the replica to be known", func() (known bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {
 			acks := l.backends[0].ackTrackers[0]
+			acks.rights.validUntil = l.now.Add(time.Hour) // a check would consume scripted replies
 			known = env.tracker.View().ReplicaSet().Usable == 1 && acks.supply(l.now) == supplyEnough && !acks.requestInFlight()
 		})
 		return known

@@ -177,7 +177,7 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired 
 	case w.effect == command.ResultEmpty && (masterLost || !v.Serving()):
 		return true, []byte("-MASTERDOWN the master was lost before replicas confirmed what this command read (consistency: strong); it changed nothing\r\n")
 	case w.effect == command.ResultEmpty:
-		return true, fmt.Appendf(nil, "-NOREPLICAS not enough replicas confirmed what this command read within %v (%d required, consistency: strong); it changed nothing\r\n", limit, acks.required())
+		return true, fmt.Appendf(nil, "-NOREPLICAS not enough replicas confirmed what this command read within %v (%d required, consistency: strong)%s; it changed nothing\r\n", limit, acks.required(), acks.rights.suffix())
 	case w.effect == command.ResultTaken:
 		return true, nil // if the next master still has the removed elements, they are delivered twice
 	case masterLost:
@@ -190,5 +190,5 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired 
 			return expired, nil
 		}
 	}
-	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but not enough replicas confirmed it within %v (%d required)\r\n", limit, acks.required())
+	return true, fmt.Appendf(nil, "-UNCERTAIN executed, but not enough replicas confirmed it within %v (%d required)%s\r\n", limit, acks.required(), acks.rights.suffix())
 }

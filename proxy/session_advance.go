@@ -52,6 +52,9 @@ func (l *loop) advance(s *session) {
 		until = l.now // see onDeadline
 	}
 	l.setDeadline(s, until)
+	if s.awaitsOnlyRights(reason, l.now) { // like a dial, the check does not count towards hold.max_bytes
+		s.ackTracker().rights.checkWanted, reason = true, waitUpstream
+	}
 	s.wait.reason = reason
 	if reason == notBlocked {
 		l.wake(s) // one buffer per round, so that a client that sends continuously cannot starve others
@@ -78,7 +81,7 @@ func (l *loop) unblock(s *session, reason waitReason) {
 func (l *loop) onPeerClosed(s *session, reason waitReason) {
 	u := s.upstream
 	noReplyDue := u == nil || u.isExclusive() && !s.listener.tunnel && !s.pending.CurrentFullySent()
-	if reason == waitRetry || reason == waitReplicas || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
+	if reason == waitRetry || reason == waitReplicas && !s.awaitsOnlyRights(reason, l.now) || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
 		l.closeAfterFlush(s, closeClientGone)
 	} else {
 		s.propagateEOF()
