@@ -64,6 +64,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The virtual addresses of {{ $labels.vip }} have {{ $value }} owners instead of 1"
+      - alert: HoldfastAcknowledgeForbidden
+        expr: holdfast_trouble{id="acknowledge-forbidden"} > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: The master refuses the login or a command with which holdfast asks for confirmations, so a listener with `acknowledge` or `max_unreplicated` gets none"
       - alert: HoldfastAcknowledgeShort
         expr: holdfast_trouble{id="acknowledge-short"} > 0
         for: 30s
@@ -423,7 +429,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A replica lacks ACL users or passwords that the master has"
+          summary: "{{ $labels.instance }}: An ACL user exists only on the master or only on a replica, or has other passwords or rights there"
       - alert: HoldfastVersionsDiffer
         expr: holdfast_trouble{id="versions-differ"} > 0
         for: 5m

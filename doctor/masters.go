@@ -441,6 +441,7 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 			continue
 		}
 		s.checkWrites(l, m, n)
+		s.checkAckRights(l, m, n)
 		if s.isMasterUp(m) && !s.justFailedOver(m) {
 			s.checkRoleSwap(l, m, n, s.findNode(m.View.Master))
 		}
@@ -514,13 +515,13 @@ func (s Snapshot) checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, maste
 		trouble := l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, so its data may differ from the master's; set replica-read-only yes", n.Address, name)
 		s.suggestSetting(trouble, m, "replica-read-only", "yes", n.Address)
 	}
-	if isMaster || m.Replicas[i].Priority == 0 {
-		return // the remaining checks apply only to promotable replicas
-	}
 	if len(n.Unknown) > 0 {
-		l.add("users-differ", name, n.Address, "replica %s of %s lacks some of the master's ACL users or has different passwords for them (%s), so their logins would fail after a failover to it; Redis does not replicate users, so create them on every node, and save them (ACL SAVE, or CONFIG REWRITE without an aclfile)",
+		l.add("users-differ", name, n.Address, "replica %s of %s differs from the master in ACL users, their passwords or their rights (%s), so it would refuse what the master allows, or allow what the master refuses; Redis does not replicate users, so make each change on every node, and save it (ACL SAVE, or CONFIG REWRITE without an aclfile)",
 			n.Address, name, strings.Join(n.Unknown, ", ")).
 			withCommand("%s ACL LIST", s.nodeCLI(m).at(m.View.Master))
+	}
+	if isMaster || m.Replicas[i].Priority == 0 {
+		return // the remaining checks apply only to promotable replicas
 	}
 	if reason := capacityShortfall(n, master); reason != "" {
 		l.add("replica-smaller", name, n.Address, "replica %s of %s would refuse clients after a failover to it: %s", n.Address, name, reason)

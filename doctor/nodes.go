@@ -32,7 +32,7 @@ type Node struct {
 
 	Stranger string   // address of the first node, starting with the master, that rejects this node's masterauth; "" if none does
 	Estrange string   // why the node at Stranger rejects that login; "" if no node does
-	Unknown  []string // users of the master that could not log in to this node
+	Unknown  []string // users that only this node or only the master has, or whose rules differ
 	Unsaved  bool     // the last write to disk failed
 	Overfull bool     // the data set exceeds maxmemory, which a replica ignores
 	Clients  int      // number of connected clients
@@ -48,8 +48,9 @@ type Node struct {
 	Version node.Version // zero if unknown
 	Modules []string     // names of the loaded modules, sorted; nil if unknown
 
-	copies   fullCopies
-	timedOut bool // the poll got no reply in time
+	copies      fullCopies
+	ackRefusals []ackRefusal
+	timedOut    bool // the poll got no reply in time
 }
 
 // promotionCommands are the commands that a Sentinel uses to promote or demote a node.
@@ -64,8 +65,9 @@ var polledSettings = slices.Concat([]string{"save", "appendonly", "masteruser", 
 type NodePoller struct {
 	servers         node.Servers
 	logins          map[string]config.Login
-	timeout         time.Duration   // per node
-	authPassthrough map[string]bool // masters with a listener that leaves authentication to Redis
+	timeout         time.Duration         // per node
+	authPassthrough map[string]bool       // masters with a listener that leaves authentication to Redis
+	ackChecks       map[string][]ackCheck // by master
 	masters         func() []sentinel.MasterStats
 	last            atomic.Pointer[[]Node]
 
@@ -81,7 +83,7 @@ const maxPolledReplicas = 20
 func NewNodePoller(masters func() []sentinel.MasterStats, cfg *config.Config) *NodePoller {
 	p := &NodePoller{
 		servers: node.Servers{TLS: cfg.Redis.TLS, Key: "redis.tls", Dial: new(net.Dialer).DialContext},
-		logins:  cfg.Masters(), timeout: time.Duration(cfg.Sentinel.Timeout), masters: masters,
+		logins:  cfg.Masters(), timeout: time.Duration(cfg.Sentinel.Timeout), masters: masters, ackChecks: ackChecksOf(cfg),
 	}
 	p.authPassthrough = make(map[string]bool)
 	for _, listener := range cfg.Listeners {
@@ -125,6 +127,7 @@ func (p *NodePoller) Poll(ctx context.Context) {
 		p.compareLogins(ctx, polled)
 		p.countFullCopies(m, polled)
 		for _, n := range polled {
+			n.ackRefusals = p.pollAckRights(ctx, n.Node, v.Serving())
 			nodes = append(nodes, n.Node)
 		}
 		nodes = append(nodes, p.pollUnlistedOldMaster(ctx, m, polled[0])...)
@@ -137,9 +140,9 @@ func (p *NodePoller) Poll(ctx context.Context) {
 // polledNode is a Node plus credentials, which are compared but never published.
 type polledNode struct {
 	Node
-	masterauth *config.Login     // the login it uses for its master; nil if unknown
-	users      map[string]string // result of parseCredentials; nil if unknown
-	info       map[string]string // the fields of INFO
+	masterauth *config.Login      // the login it uses for its master; nil if unknown
+	users      map[string]aclUser // nil if unknown
+	info       map[string]string  // the fields of INFO
 }
 
 // pollNode queries one node. If checkWrites is set, it also tries a write that changes nothing.
@@ -167,7 +170,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 		n.Clients, _ = strconv.Atoi(info["connected_clients"])
 		n.Overfull, n.Unsaved = exceedsMaxmemory(info), info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err"
 		if aclRules, err := replies[3].Strings(); err == nil {
-			n.users, n.AuthOptional = parseCredentials(aclRules), defaultUserIsOpen(aclRules)
+			n.users, n.AuthOptional = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules)
 		}
 		commandInfo, _ := replies[4].List()
 		for i, command := range commandInfo {
@@ -229,23 +232,6 @@ func writeRefusal(err error) string {
 	return ""
 }
 
-// parseCredentials maps each user in an ACL LIST reply to its on/off state and password hashes.
-func parseCredentials(aclRules []string) map[string]string {
-	users := make(map[string]string)
-	for _, line := range aclRules {
-		fields := strings.Fields(line) // user NAME on #HASH ~* +@all
-		if len(fields) < 2 {
-			continue
-		}
-		authRules := slices.DeleteFunc(fields[2:], func(w string) bool {
-			return w != "on" && w != "off" && w != "nopass" && !strings.HasPrefix(w, "#")
-		})
-		slices.Sort(authRules)
-		users[fields[1]] = strings.Join(authRules, " ")
-	}
-	return users
-}
-
 // compareLogins checks that the nodes in group accept each other's masterauth and have the master's
 // users, so that they can swap roles. The master is group[0].
 func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
@@ -268,11 +254,7 @@ func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 				n.Stranger = other.Address
 			}
 		}
-		for _, user := range slices.Sorted(maps.Keys(master.users)) {
-			if n.users != nil && n.users[user] != master.users[user] {
-				n.Unknown = append(n.Unknown, user)
-			}
-		}
+		n.Unknown = differingUsers(*n, master)
 	}
 }
 

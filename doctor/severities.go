@@ -64,6 +64,9 @@ var severities = map[ID]Severity{
 	"versions-differ":      Warning,
 	"server-old":           Warning,
 
+	// Rights of holdfast's own login.
+	"acknowledge-forbidden": Critical,
+
 	// Reads from replicas.
 	"eviction-misses-reads": Warning,
 
