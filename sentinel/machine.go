@@ -163,6 +163,9 @@ func (m *stateMachine) setMembers(now time.Time, members []member) {
 		}
 		s.id = cmp.Or(s.report.id, listed.id)
 	}
+	if len(removed) > 0 && m.partitionReason(m.tallySentinels()) != "" {
+		m.replicas.droppedSentinel = true
+	}
 	for addr := range removed {
 		delete(m.sentinels, addr)
 	}

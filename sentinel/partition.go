@@ -1,14 +1,16 @@
 package sentinel
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 )
 
 // On the minority side of a partition, holdfast cannot reach the Sentinels and the master has lost
 // its replicas, one of which may have been promoted on the other side. Neither sign alone is a
 // reason to stop serving. The replica count comes from the master, because the Sentinels are
-// unreachable.
+// unreachable. Nor is there a reason if the silent Sentinels are too few to elect a leader.
 //
 // With a down-after-milliseconds of one second, the other side promotes a replica one to two
 // seconds after the partition begins. Both signs are therefore detected early, from an overdue
@@ -34,6 +36,7 @@ type replicaCounts struct {
 	responsive        int       // attached replicas that are not late
 	loading           int       // attached replicas that are loading; they are no sign of a partition
 	lateProbes        int       // consecutive probes with too few responsive replicas and Sentinels
+	droppedSentinel   bool      // since the replicas were lost, a Sentinel that may be beyond a partition is no longer watched
 }
 
 // resetReplicaCounts starts the counts of a master that is being accepted. A successor expects what
@@ -53,7 +56,7 @@ func (m *stateMachine) countReplicas(p probeResult) {
 	counts.loading = countLoading(m.verified.replicas)
 	switch late := p.responsive*2 < counts.expected; {
 	case !late:
-		counts.lateProbes = 0
+		counts.lateProbes, counts.droppedSentinel = 0, false
 	case t.responsive < t.quorum:
 		counts.lateProbes++
 	default:
@@ -115,10 +118,54 @@ func (m *stateMachine) partitionReason(t sentinelTally) string {
 		return reason
 	}
 	remaining, expected := m.remainingReplicas(t)
-	if remaining*2 >= expected {
+	if remaining*2 >= expected || !m.silentMayElect(t) {
 		return ""
 	}
 	return fmt.Sprintf("%s, and %s has %d of %s left: holdfast may be on the minority side of a network partition", reason, m.addr, remaining, plural(expected, "replica"))
+}
+
+// silentMayElect reports whether the Sentinels that do not answer could elect a failover leader among
+// themselves. A leader needs the votes of a majority of the Sentinels that it knows, whatever the
+// quorum (sentinelGetLeader). A Sentinel that answers "no such master" is not silent.
+func (m *stateMachine) silentMayElect(t sentinelTally) bool {
+	var silent []*sentinelState
+	watched, unmonitoring := make(map[string]bool), make(map[string]bool) // by id
+	for _, s := range m.sentinels {
+		watched[cmp.Or(s.id, s.addr)] = true
+		switch answers := m.isRecent(s.report) && s.overdueSince.IsZero(); {
+		case answers && s.report.unknownMaster:
+			unmonitoring[s.id] = true
+		case !answers && !m.isPresumedDuplicate(s):
+			silent = append(silent, s)
+		}
+	}
+	unwatched := make(map[string]bool)
+	for _, s := range m.sentinels {
+		listed := make(map[string]string)       // address by id
+		for _, id := range s.report.downPeers { // their names may not resolve
+			listed[id] = ""
+		}
+		for _, peer := range s.report.peers {
+			listed[cmp.Or(peer.id, peer.addr)] = peer.addr
+		}
+		for id, addr := range listed {
+			if !watched[id] && !watched[addr] {
+				unwatched[id] = true
+			}
+		}
+	}
+	votes, answering := max(len(silent)+len(unwatched), t.known-t.responsive), cmp.Or(t.responsive, len(unmonitoring))
+	if answering == 0 || votes > answering || m.replicas.droppedSentinel {
+		return true
+	}
+	// They are no majority of all, but one of them may know fewer Sentinels.
+	return slices.ContainsFunc(silent, func(s *sentinelState) bool {
+		if s.report.receivedAt.IsZero() { // Sentinels discover each other, so it knows those that list it
+			listings, _ := m.countListings(s)
+			return listings < t.responsive
+		}
+		return !s.report.unknownMaster && 2*votes > 1+len(s.report.peers)
+	})
 }
 
 // noQuorumReason explains that too few Sentinels reply. qualifier is "" or " in time".
