@@ -96,7 +96,7 @@ func TestDeprecatedFitStaysTrueWhileClientsAreHeld(t *testing.T) {
 		t.Helper()
 		fx.now = fx.now.Add(d)
 		fx.master().Reached = fx.now
-		v, _ := fx.evaluator.evaluate(fx.now, nil, fx.sentinel.Masters, fx.proxy, nil)
+		v, _ := fx.evaluator.evaluate(fx.now, nil, fx.sentinel, fx.proxy, nil)
 		if notified = withDeprecatedFit(v, notified); notified.Fit != want {
 			t.Errorf("%s: wrong Fit in %+v", when, notified)
 		}

@@ -136,9 +136,9 @@ func (f *Fitness) evaluateAll(now time.Time) {
 	if now.Sub(f.localAddrsReadAt) >= localAddrsInterval {
 		f.localAddrs, f.localAddrsReadAt = localAddresses(), now
 	}
-	masters, proxyStats := f.group.Stats().Masters, f.proxyStats()
+	stats, proxyStats := f.group.Stats(), f.proxyStats()
 	for _, e := range f.evaluators {
-		fitness, ok := e.evaluate(now, f.loopErr.Load(), masters, proxyStats, f.localAddrs)
+		fitness, ok := e.evaluate(now, f.loopErr.Load(), stats, proxyStats, f.localAddrs)
 		if fitness = withDeprecatedFit(fitness, e.lastNotified); ok && fitness != e.lastNotified {
 			e.lastNotified = fitness
 			f.notify(e.vip, fitness)
@@ -182,29 +182,37 @@ type evaluator struct {
 	addresses []netip.Addr
 	grace     func(downAfter time.Duration) time.Duration
 
-	startedAt     time.Time // time of the first evaluation; zero before it
-	hasResult     bool      // evaluate has returned a result
-	helplessSince time.Time // when clients stopped being served; zero while they are served
-	masterIsLocal bool      // all masters were local the last time they were all served
+	startedAt     time.Time       // time of the first evaluation; zero before it
+	hasResult     bool            // evaluate has returned a result
+	helplessSince time.Time       // when clients stopped being served; zero while they are served
+	masterIsLocal bool            // all masters were local the last time they were all served
+	losses        map[string]loss // by master
 	lastNotified  vip.Fitness
 }
 
 // evaluate returns the current fitness. ok is false while the process is starting up and has not
 // been fit yet.
-func (e *evaluator) evaluate(now time.Time, loopErr *error, masters []sentinel.MasterStats, proxyStats proxy.Stats, localAddrs map[netip.Addr]bool) (f vip.Fitness, ok bool) {
+func (e *evaluator) evaluate(now time.Time, loopErr *error, stats sentinel.Stats, proxyStats proxy.Stats, localAddrs map[netip.Addr]bool) (f vip.Fitness, ok bool) {
 	if e.startedAt.IsZero() {
 		e.startedAt = now
 	}
 	listeners := slices.DeleteFunc(slices.Clone(proxyStats.Listeners), func(l proxy.ListenerStats) bool { return !e.listensOnVIP(l) })
-	masters = slices.DeleteFunc(slices.Clone(masters), func(m sentinel.MasterStats) bool {
+	masters := slices.DeleteFunc(slices.Clone(stats.Masters), func(m sentinel.MasterStats) bool {
 		return !slices.ContainsFunc(listeners, func(l proxy.ListenerStats) bool { return l.Master == m.View.Name })
 	})
-	f.Standing, f.Why = computeStanding(now, loopErr, masters, listeners, proxyStats.Masters)
+	// The Sentinels of one master may have been stopped with it. Those of another show that this is no minority.
+	hasQuorum := slices.ContainsFunc(masters, func(m sentinel.MasterStats) bool { return m.CutOff == "" && m.SightedSentinels >= m.NeededSentinels })
+	mayBeCutOff := func(m sentinel.MasterStats) bool {
+		return !hasQuorum && (m.CutOff != "" || !isUnmonitored(m, stats.Sentinels))
+	}
+	forStanding, forTakeover := e.withoutLost(now, masters, stats.Sentinels)
+	f.Standing, f.Why = computeStanding(now, loopErr, forStanding, mayBeCutOff, listeners, proxyStats.Masters)
 	switch {
 	case f.Standing > vip.Helpless:
 		e.helplessSince = time.Time{}
-		f.Proved = oldestReplyAt(masters)
-		e.masterIsLocal = allMastersAt(localAddrs, masters)
+		if !slices.ContainsFunc(forTakeover, func(m sentinel.MasterStats) bool { return !m.View.Serving() }) {
+			f.Proved, e.masterIsLocal = oldestReplyAt(forTakeover), allMastersAt(localAddrs, forTakeover)
+		}
 	case e.helplessSince.IsZero():
 		e.helplessSince = now
 	}
@@ -235,7 +243,7 @@ func isPortInUse(l proxy.ListenerStats) bool {
 }
 
 // computeStanding returns how well this node serves clients and, if it is degraded, the reason.
-func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, listeners []proxy.ListenerStats, traffic []proxy.MasterStats) (s vip.Standing, reason string) {
+func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterStats, mayBeCutOff func(sentinel.MasterStats) bool, listeners []proxy.ListenerStats, traffic []proxy.MasterStats) (s vip.Standing, reason string) {
 	s = vip.Able
 	degrade := func(to vip.Standing, format string, args ...any) {
 		if to < s {
@@ -257,9 +265,9 @@ func computeStanding(now time.Time, loopErr *error, masters []sentinel.MasterSta
 			sentinelSummary = "no reachable Sentinel monitors it"
 		}
 		switch {
-		case m.CutOff != "":
+		case m.CutOff != "" && mayBeCutOff(m):
 			degrade(vip.Barred, "Redis master %s: %s", name, m.CutOff)
-		case !m.View.Serving() && tooFewSentinels:
+		case !m.View.Serving() && tooFewSentinels && mayBeCutOff(m):
 			degrade(vip.Barred, "Redis master %s is unavailable (state %s) and %s; the other side of a network partition may have a new master", name, m.View.State, sentinelSummary)
 		case !m.View.Serving():
 			degrade(vip.Helpless, "Redis master %s is unavailable (state %s): %s", name, m.View.State, m.Reason)

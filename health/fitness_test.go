@@ -49,7 +49,7 @@ func (fx *fitnessFixture) expectAfter(d time.Duration, want string) vip.Fitness 
 	if !fx.masterUnreachable {
 		fx.master().Reached = fx.now
 	}
-	v, ok := fx.evaluator.evaluate(fx.now, fx.loopErr, fx.sentinel.Masters, fx.proxy, fx.localAddrs)
+	v, ok := fx.evaluator.evaluate(fx.now, fx.loopErr, fx.sentinel, fx.proxy, fx.localAddrs)
 	switch {
 	case !ok:
 		if want != "?" {
@@ -292,4 +292,56 @@ func TestPortInUseBarsNode(t *testing.T) {
 	setInUse(&fx.proxy.Listeners[0])
 	fx.expectAfter(0, "?")
 	fx.expectAfter(startupGrace, want)
+}
+
+// addLostMaster adds a master that is not served, and on which each Sentinel gives this report.
+func (fx *fitnessFixture) addLostMaster(report sentinel.Report, known, sighted int) *sentinel.MasterStats {
+	report.Name = "other"
+	fx.sentinel.Sentinels = nil
+	for range 3 {
+		fx.sentinel.Sentinels = append(fx.sentinel.Sentinels, sentinel.SentinelStats{Connected: true, Masters: []sentinel.Report{report}})
+	}
+	fx.sentinel.Masters = append(fx.sentinel.Masters, sentinel.MasterStats{View: sentinel.View{Name: "other", State: sentinel.Doubt, Master: report.Address},
+		KnownSentinels: known, SightedSentinels: sighted, NeededSentinels: known/2 + 1})
+	fx.proxy.Listeners = append(fx.proxy.Listeners, proxy.ListenerStats{Address: "0.0.0.0:6380", Master: "other", Bound: true})
+	return &fx.sentinel.Masters[1]
+}
+
+// Machines learn of a loss, and of its end, at different times. That must not cause a takeover.
+func TestLostMasterCausesNoTakeover(t *testing.T) {
+	fx := newFitnessFixture(t)
+	fx.addLostMaster(sentinel.Report{Known: true, Address: "10.0.0.9:6379", Flags: "master,s_down"}, 3, 3)
+	if v := fx.expectAfter(0, ""); !v.Proved.IsZero() {
+		t.Errorf("a takeover is offered at once: %+v", v)
+	}
+	if v := fx.expectAfter(lossSettleTime, ""); !v.Proved.Equal(fx.now) {
+		t.Errorf("no takeover is offered for the healthy master: %+v", v)
+	}
+	for _, s := range fx.sentinel.Sentinels {
+		s.Masters[0].Flags = "master"
+	}
+	if v := fx.expectAfter(time.Second, ""); !v.Proved.IsZero() {
+		t.Errorf("a takeover is offered without a master that has returned: %+v", v)
+	}
+	fx.expectAfter(lossSettleTime, "helpless: Redis master other")
+}
+
+func TestOnlyAMinorityIsBarred(t *testing.T) {
+	fx := newFitnessFixture(t)
+	fx.addLostMaster(sentinel.Report{}, 0, 0)
+	fx.expectAfter(0, "")
+	fx.master().CutOff = "0 of 1 replicas left"
+	fx.expectAfter(time.Second, "helpless")
+	fx.expectAfter(partitionGrace, "barred: Redis master mymaster")
+
+	fx = newFitnessFixture(t) // the only master is misspelt
+	fx.addLostMaster(sentinel.Report{}, 0, 0)
+	fx.proxy.Listeners = fx.proxy.Listeners[1:]
+	fx.expectAfter(0, "?")
+	fx.expectAfter(startupGrace, "helpless: Redis master other")
+
+	fx = newFitnessFixture(t) // the second master was stopped together with its own Sentinels
+	fx.addLostMaster(sentinel.Report{}, 3, 0).CutOff = "0 of 1 replicas left"
+	fx.expectAfter(0, "?")
+	fx.expectAfter(startupGrace, "helpless: Redis master other")
 }
