@@ -174,7 +174,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 		}
 		commandInfo, _ := replies[4].List()
 		for i, command := range commandInfo {
-			if details, _ := command.List(); len(details) == 0 {
+			if details, _ := command.List(); len(details) == 0 && len(commandInfo) == len(promotionCommands) {
 				n.Missing = append(n.Missing, promotionCommands[i])
 			}
 		}
