@@ -24,10 +24,10 @@ type readPosition struct {
 	replication.Position         // of the replica that last answered it; never replication.Unknown
 	observedAt           instant // when that replica answered
 
-	lastMasterRead replication.Epoch // it has seen the keys that it read then; the KeyTable has those of all clients
-	sawAllKeys     replication.Epoch // it may have seen any key as it was then
+	sawAllKeys    replication.Epoch // when the master last gave it data; one key can tell it about any other
+	hasSubscribed bool              // it may have received messages
 
-	diverted     int  // reads in a row that went to the master only because of the two Epochs
+	diverted     int  // reads in a row that went to the master only because of sawAllKeys
 	skipReplicas bool // its next commands go to the master
 }
 
@@ -118,6 +118,9 @@ func (l *loop) recordUnanswered(s *session) {
 func (l *loop) recordEntry(s *session, kind command.Kind, cmd, reply []byte) {
 	switch kind {
 	case command.Exec:
+		if len(reply) > 0 && (resp.IsNull(reply) || bytes.Contains(reply, []byte("\n-"))) { // a watched key has changed, or a command has failed
+			s.recordSawAllKeys()
+		}
 		if !s.state.AllQueued(func(cmd []byte) bool { l.recordCommand(s, cmd, nil); return true }) {
 			s.backend.recordUnknownWrite()
 		}
@@ -142,29 +145,24 @@ func (l *loop) recordCommand(s *session, cmd, reply []byte) {
 	switch {
 	case reads && (s.readPos == nil || command.ReadsNoData(args[0])):
 		return
-	case reads || r.Writes:
-	case !r.Worded && r.Pin != command.PinUnknown, bytes.HasPrefix(reply, []byte("-ERR unknown command")):
-		return // such as INFO and PUBLISH
+	case r.Writes:
+	case reads, !r.Worded && r.Pin != command.PinUnknown: // INFO and DEBUG show data too
+		s.recordSawAllKeys()
+		return
+	case bytes.HasPrefix(reply, []byte("-ERR unknown command")):
+		return
 	}
 	blind := command.IsBlindWrite(args)
 	keys, known := commands.Keys(args)
-	switch {
-	case reads && known:
-		for _, key := range keys {
-			table.RecordRead(replication.SlotOf(key))
-		}
-		s.readPos.lastMasterRead = table.Now()
-	case reads:
-		s.recordSawAllKeys()
-	case known:
+	if known {
 		for _, key := range keys {
 			table.RecordWrite(replication.SlotOf(key))
 		}
-		if !blind && s.readPos != nil { // for example, it has taken a lock or a job
+		if (!blind || bytes.HasPrefix(reply, []byte("-WRONGTYPE"))) && s.readPos != nil { // for example, it has taken a lock or a job
 			s.recordSawAllKeys()
 			s.readPos.diverted = 0
 		}
-	default:
+	} else {
 		table.RecordUnknownWrite()
 	}
 	backend.offsetQuery.request(tickInterval)
@@ -231,20 +229,20 @@ func (l *loop) addKeys(b *readBatch, table *command.Table, cmd []byte) {
 }
 
 // lastChange returns when the keys of b were last written through this process, and when the client
-// may last have seen them on the master.
+// last saw data on the master.
 func (s *session) lastChange(b *readBatch) (written, seen replication.Epoch) {
 	table, pos := s.backend.master.keys, s.readPos
 	if !b.anyKey && len(b.keys) == 0 {
 		return 0, 0
 	}
-	written, read := table.LastWrite(), pos.lastMasterRead
+	written = table.LastWrite()
 	if !b.anyKey {
-		written, read = table.Last(b.keys)
+		written = table.Last(b.keys)
 	}
-	if s.backend.view.Serving() { // otherwise frequent messages would stop all reads for the whole outage
+	if s.backend.view.Serving() || pos.hasSubscribed { // otherwise frequent messages would stop all reads for the whole outage
 		written = max(written, table.LastMessage())
 	}
-	return written, max(pos.sawAllKeys, min(pos.lastMasterRead, read))
+	return written, pos.sawAllKeys
 }
 
 // requiredCheckpoint sets b.required, and returns the position that a replica needs for b. It
@@ -345,7 +343,7 @@ func (l *loop) isRecentEnough(r *replicaConn, b *readBatch) bool {
 	}
 	// A replica expires keys by its own clock, so it must also have a renewal that was acknowledged
 	// while the batch was in flight.
-	if written, _ := table.Last(b.keys); written > b.required && !r.hasReached(s, table.After(written)) {
+	if written := table.Last(b.keys); written > b.required && !r.hasReached(s, table.After(written)) {
 		return false
 	}
 	if !backend.view.Serving() {

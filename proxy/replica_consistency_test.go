@@ -211,14 +211,19 @@ func TestReplicaAnswersWhileOtherKeysAreWritten(t *testing.T) {
 // although holdfast has not seen the writes.
 func TestConnectionKeepsWhatItSawOfDirectWrites(t *testing.T) {
 	for name, observe := range map[string][]string{
-		"read":   {"GET k", "INFO cpu"}, // the second command takes the pipeline to the master
-		"lock":   {"SET lock me NX"},
-		"pop":    {"LPOP jobs"},
-		"script": {"EVAL_RO return(1) 0"},
+		"read":        {"GET k", "INFO cpu"}, // the second command takes the pipeline to the master
+		"other key":   {"LLEN jobs", "CLIENT GETNAME"},
+		"transaction": {"MULTI", "LLEN jobs", "EXEC"},
+		"error":       {"HMSET jobs f v"},
+		"statistics":  {"INFO keyspace"},
+		"lock":        {"SET lock me NX"},
+		"pop":         {"LPOP jobs"},
+		"script":      {"EVAL_RO return(1) 0"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			env, c, relay := newLaggingReplicaEnv(t)
 			a := env.dial()
+			env.awaitReplicaReads(3, func() { a.doExpect(bulk("old"), "GET", "k") })
 			relay.SetDelay(time.Second)
 			env.doOnNode(c.Nodes[0], "SET", "k", "new")
 			env.doOnNode(c.Nodes[0], "RPUSH", "jobs", "k")

@@ -44,6 +44,9 @@ func (b *readBatch) unanswered() []byte {
 
 // routeToReplica sends buf to a replica, if possible. If it returns false, buf is handled as usual.
 func (l *loop) routeToReplica(s *session, buf []byte) bool {
+	if s.state.Subscribed() {
+		s.readPos.hasSubscribed = true
+	}
 	if !s.canUseReplica() {
 		return false
 	}

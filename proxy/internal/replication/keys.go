@@ -31,15 +31,15 @@ type Checkpoint struct {
 // numCheckpoints is how many Checkpoints are kept. The oldest of them stands in for earlier ones.
 const numCheckpoints = 4096
 
-// KeyTable records when the master last answered a command on each key, and which position a
-// replica needs in order to have the data of that time. It takes 1 MB, and is safe for concurrent
+// KeyTable records when the master last answered a write to each key, and which position a
+// replica needs in order to have the data of that time. It takes 0.5 MB, and is safe for concurrent
 // use. The zero value is ready to use.
 type KeyTable struct {
 	epoch        atomic.Uint64
 	anyWrite     mark // the last write to any key
 	unknownWrite mark // the last write whose keys are unknown
 	message      mark // the last message, which may announce any write
-	slots        [1 << 16]struct{ write, read mark }
+	slots        [1 << 16]mark
 
 	publishMu   sync.Mutex
 	newest      atomic.Uint64 // Epoch of the newest Checkpoint; 0 if there is none
@@ -64,7 +64,7 @@ func (t *KeyTable) Now() Epoch { return Epoch(t.epoch.Load()) }
 // RecordWrite records the reply to a write. It must be called before the client gets the reply.
 func (t *KeyTable) RecordWrite(key Slot) {
 	now := t.Now()
-	t.slots[key].write.raise(now)
+	t.slots[key].raise(now)
 	t.anyWrite.raise(now)
 }
 
@@ -81,16 +81,12 @@ func (t *KeyTable) RecordMessage() { t.message.raise(t.Now()) }
 // LastMessage returns when a client last got a message.
 func (t *KeyTable) LastMessage() Epoch { return t.message.load() }
 
-// RecordRead records that the master has answered a read.
-func (t *KeyTable) RecordRead(key Slot) { t.slots[key].read.raise(t.Now()) }
-
-// Last returns when any of the keys was last written, and last read from the master.
-func (t *KeyTable) Last(keys []Slot) (write, read Epoch) {
+// Last returns when any of the keys was last written.
+func (t *KeyTable) Last(keys []Slot) (write Epoch) {
 	for _, key := range keys {
-		write = max(write, t.slots[key].write.load(), t.unknownWrite.load())
-		read = max(read, t.slots[key].read.load())
+		write = max(write, t.slots[key].load(), t.unknownWrite.load())
 	}
-	return write, read
+	return write
 }
 
 // LastWrite returns when any key was last written.

@@ -12,7 +12,7 @@ func TestCheckpointCoversOnlyEarlierReplies(t *testing.T) {
 	}
 	expect := func(key Slot, want Position) {
 		t.Helper()
-		written, _ := table.Last([]Slot{key})
+		written := table.Last([]Slot{key})
 		var got Position
 		if c := table.After(written); c != nil {
 			got = c.Position
