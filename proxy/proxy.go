@@ -14,6 +14,7 @@ import (
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/acl"
 	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/tlsio"
@@ -97,6 +98,7 @@ type master struct {
 	cursors    cursorTable
 	keys       *replication.KeyTable // nil unless a listener needs it for reads from replicas
 	redisLogin config.Login          // of that listener
+	users      *acl.Watcher          // nil unless a listener has reads: replicas; see watchUsers
 	waiting    atomic.Int64          // clients waiting for an upstream
 	inFailover atomic.Bool           // set by watchViews from the end of a serving View until no client is waiting
 
@@ -168,6 +170,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 			lis.endpoint = lis.newEndpoint(cfg)
 		}
 	}
+	p.watchUsers(cfg)
 	p.lastClientID.Store(firstClientID())
 	p.lastEventID.Store(uint64(time.Now().UnixMicro()))
 	loops := loopCount(cfg.Limits.Loops)
@@ -207,6 +210,9 @@ func (p *Proxy) Run(ctx context.Context) {
 		helpers.Go(func() { p.watchViews(watchCtx, m) })
 		helpers.Go(func() { p.watchFailoverAlerts(watchCtx, m) })
 		helpers.Go(func() { p.watchScripts(watchCtx, m) })
+		if m.checksAccess() {
+			helpers.Go(func() { m.users.Run(watchCtx) })
+		}
 	}
 	for _, l := range p.loops {
 		p.running.Go(l.run)

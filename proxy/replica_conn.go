@@ -30,6 +30,7 @@ type replicaConn struct {
 	batches      backoff // after the replica has refused one
 
 	masterVersion node.Version // the master's version when the replica was dialed and checked
+	access        accessVerdict
 
 	out      []byte           // to be written
 	inFlight fifo[*readBatch] // what the next replies belong to; a nil entry is an offset query

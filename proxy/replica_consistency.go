@@ -29,6 +29,8 @@ type readPosition struct {
 
 	diverted     int  // reads in a row that went to the master only because of sawAllKeys
 	skipReplicas bool // its next commands go to the master
+
+	unprovenAt instant // when it last had nothing in flight and its pool had lacksAccess; see recordAllowedRead
 }
 
 // maxDiverted is how many reads in a row go to the master because of the client's earlier reads
@@ -62,6 +64,9 @@ func (p *Proxy) BeginOverlap() (end func()) {
 			if m.keys != nil {
 				m.keys.RecordUnknownWrite()
 			}
+			if m.checksAccess() {
+				m.users.RecordChange()
+			}
 		}
 		p.overlaps.Add(-1)
 		for _, l := range p.loops {
@@ -94,35 +99,45 @@ const maxKeptArgs = 1024
 // recordReply records the keys of the current command before its client gets the reply. reply may be
 // only its beginning, or empty.
 func (l *loop) recordReply(s *session, reply []byte) {
-	if s.backend.master.keys == nil {
+	if s.backend.master.users == nil {
 		return
 	}
-	if e := s.pending.Current(); e.Kind == command.Exec || !s.state.InMulti() { // otherwise it was only queued
-		l.recordEntry(s, e.Kind, s.pending.CurrentCommand(), reply)
+	e, cmd := s.pending.Current(), s.pending.CurrentCommand()
+	if e.Kind != command.Exec && s.state.InMulti() {
+		return // it was only queued
 	}
+	if len(reply) == 0 || reply[0] != '-' {
+		s.recordUserChange(e, cmd)
+		l.recordAllowedRead(s, cmd)
+	}
+	l.recordEntry(s, e.Kind, cmd, reply)
 }
 
 // recordUnanswered records the commands that a lost upstream may have executed, because the
 // application may read to find out what has happened.
 func (l *loop) recordUnanswered(s *session) {
-	if s.backend.master.keys == nil || s.pending.NothingSent() {
+	if s.backend.master.users == nil || s.pending.NothingSent() {
 		return
 	}
 	for e, cmd := range s.pending.All() {
 		if len(cmd) == 0 || !s.backend.master.route(cmd).Reads {
+			s.recordUserChange(e, cmd)
 			l.recordEntry(s, e.Kind, cmd, nil)
 		}
 	}
 }
 
 func (l *loop) recordEntry(s *session, kind command.Kind, cmd, reply []byte) {
+	if s.backend.master.keys == nil {
+		return
+	}
 	switch kind {
 	case command.Exec:
 		if len(reply) > 0 && (resp.IsNull(reply) || bytes.Contains(reply, []byte("\n-"))) { // a watched key has changed, or a command has failed
 			s.recordSawAllKeys()
 		}
 		if !s.state.AllQueued(func(cmd []byte) bool { l.recordCommand(s, cmd, nil); return true }) {
-			s.backend.recordUnknownWrite()
+			s.backend.recordWriteToAllKeys()
 		}
 	case command.Plain, command.Script:
 		l.recordCommand(s, cmd, reply)
@@ -133,7 +148,7 @@ func (l *loop) recordEntry(s *session, kind command.Kind, cmd, reply []byte) {
 func (l *loop) recordCommand(s *session, cmd, reply []byte) {
 	backend, args := s.backend, l.splitArgs(cmd)
 	if len(args) == 0 {
-		backend.recordUnknownWrite()
+		backend.recordWriteToAllKeys()
 		return
 	}
 	commands, table := backend.master.server.Table(), backend.master.keys
@@ -188,7 +203,16 @@ func (backend *backend) recordMessage() {
 	}
 }
 
+// recordUnknownWrite is called for commands that this process has not seen. They may have changed any
+// key or user.
 func (backend *backend) recordUnknownWrite() {
+	backend.recordWriteToAllKeys()
+	if backend.master.checksAccess() {
+		backend.master.users.RecordChange()
+	}
+}
+
+func (backend *backend) recordWriteToAllKeys() {
 	if keys := backend.master.keys; keys != nil {
 		keys.RecordUnknownWrite()
 		backend.offsetQuery.request(tickInterval)
@@ -263,10 +287,13 @@ func (s *session) requiredCheckpoint(b *readBatch) *replication.Checkpoint {
 
 // chooseReplica returns the connection for a batch, or nil if it must go to the master. deferred is
 // set if the batch must first wait until the replica has caught up.
-func (l *loop) chooseReplica(s *session, b *readBatch) (r *replicaConn, deferred bool) {
+func (l *loop) chooseReplica(s *session, b *readBatch, cmds []byte) (r *replicaConn, deferred bool) {
 	backend, pos, pool := s.backend, s.readPos, l.replicaPoolFor(s)
+	if pool.lacksAccess {
+		b.masterAllows, pos.unprovenAt = pool.masterHasAllowed(s, cmds, l.now), l.now
+	}
 	if s.listener.cfg.Consistency == config.Eventual {
-		return pool.pick(s, nil, l.now), false
+		return pool.pick(s, b, nil, l.now), false
 	}
 	serving := backend.view.Serving()
 	if serving && backend.replID == 0 {
@@ -277,9 +304,9 @@ func (l *loop) chooseReplica(s *session, b *readBatch) (r *replicaConn, deferred
 		s.recordReplicaRead(replication.Unknown, l.now) // the new master may never reach that position
 	}
 	required := s.requiredCheckpoint(b)
-	if r = pool.pick(s, required, l.now); r != nil {
+	if r = pool.pick(s, b, required, l.now); r != nil {
 		b.knownCaughtUp, pos.diverted = r.hasReached(s, required), 0
-		return r, false
+		return r, serving && s.needsNewUsers()
 	}
 	if !serving {
 		return nil, false
@@ -291,7 +318,7 @@ func (l *loop) chooseReplica(s *session, b *readBatch) (r *replicaConn, deferred
 	}
 	if !s.needsMasterOffset() && (!b.anyKey || b.allFast) { // a slow command on all keys could otherwise never use a replica while anybody writes
 		written, _ := s.lastChange(b)
-		if pool.pick(s, backend.master.keys.After(written), l.now) == nil {
+		if pool.pick(s, b, backend.master.keys.After(written), l.now) == nil {
 			return nil, false
 		}
 		if pos.diverted += b.count; pos.diverted <= maxDiverted {
@@ -299,7 +326,7 @@ func (l *loop) chooseReplica(s *session, b *readBatch) (r *replicaConn, deferred
 		}
 	}
 	pos.diverted = 0
-	r = pool.pickToWaitFor(backend, l.now)
+	r = pool.pickToWaitFor(s, b, l.now)
 	return r, r != nil
 }
 

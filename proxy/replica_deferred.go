@@ -18,12 +18,12 @@ const (
 )
 
 // pickToWaitFor returns the replica that a batch should wait for, or nil.
-func (pool *replicaPool) pickToWaitFor(backend *backend, now instant) (best *replicaConn) {
-	if !backend.offsetQuery.isAvailable(now) {
+func (pool *replicaPool) pickToWaitFor(s *session, b *readBatch, now instant) (best *replicaConn) {
+	if !s.backend.offsetQuery.isAvailable(now) {
 		return nil
 	}
 	for _, r := range pool.conns {
-		if r.isReady(now) && !r.waits.isActive(now) && r.isBetterThan(best) {
+		if r.isReady(now) && !r.waits.isActive(now) && r.isBetterThan(best) && r.mayAnswer(s, b, now) {
 			best = r
 		}
 	}
@@ -38,6 +38,10 @@ func (l *loop) deferBatch(r *replicaConn, b *readBatch) {
 		backend.awaitedReplicas = append(backend.awaitedReplicas, r)
 	}
 	r.deferred = append(r.deferred, b)
+	if b.session.needsNewUsers() {
+		b.usersAfter = readClock()
+		backend.master.users.PollMaster()
+	}
 	if backend.master.keys.After(b.required) == nil {
 		backend.offsetQuery.request(0)
 	}
@@ -67,7 +71,7 @@ func (l *loop) resumeDeferredOn(r *replicaConn) {
 		if s := b.session; s != nil && r.upstream != nil && s.backend.view.Serving() && s.backend.freshView() == s.backend.view {
 			required := s.backend.master.keys.After(b.required)
 			switch {
-			case r.hasReached(s, required) && r.isReady(l.now):
+			case r.hasReached(s, required) && r.isReady(l.now) && b.hasNewUsers(l.now) && r.mayAnswer(s, b, l.now):
 				b.knownCaughtUp, r.waits = true, backoff{}
 				l.enqueueBatch(r, b)
 				return true
@@ -76,7 +80,7 @@ func (l *loop) resumeDeferredOn(r *replicaConn) {
 					l.scheduleReplicaFlush(r)
 				}
 				return false
-			case !r.waits.isActive(l.now):
+			case !r.waits.isActive(l.now) && r.mayAnswer(s, b, l.now):
 				r.waits.failures++
 				r.waits.delay(l.now, min(maxReplicaWait<<min(2*r.waits.failures, 10), maxWaitBackoff))
 			}

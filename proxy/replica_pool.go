@@ -18,6 +18,9 @@ type replicaPool struct {
 	conns       []*replicaConn
 	refreshedAt instant // when the eligible replicas were last determined
 	lastUsedAt  instant
+
+	lacksAccess  bool               // the lists of users do not permit reading from some replica
+	allowedReads map[string]instant // reads that the master has answered meanwhile, and when they arrived
 }
 
 // replicaPoolKey is what must match for clients to share a replicaPool.
@@ -38,13 +41,14 @@ func (l *loop) replicaPoolFor(s *session) *replicaPool {
 	k := replicaPoolKey{sessionKey(s), s.listener}
 	pool := backend.replicaPools[k]
 	if pool == nil {
-		pool = &replicaPool{}
+		pool = &replicaPool{allowedReads: map[string]instant{}}
 		backend.replicaPools[k] = pool
 	}
 	pool.lastUsedAt = l.now
 	if l.now.Sub(pool.refreshedAt) >= replicaRefreshInterval {
 		pool.refreshedAt = l.now
 		l.refreshReplicaPool(s, pool, k)
+		l.refreshAccess(s, pool)
 	}
 	return pool
 }
@@ -53,12 +57,12 @@ func (l *loop) replicaPoolFor(s *session) *replicaPool {
 // replicas that have probably reached both required, which may be nil, and the client's read
 // position. Among equally preferred ones, it picks one that is already being written to in this
 // round, then the least loaded. pool may be nil.
-func (pool *replicaPool) pick(s *session, required *replication.Checkpoint, now instant) (best *replicaConn) {
+func (pool *replicaPool) pick(s *session, b *readBatch, required *replication.Checkpoint, now instant) (best *replicaConn) {
 	if pool == nil {
 		return nil
 	}
 	for _, r := range pool.conns {
-		if r.isReady(now) && r.admits(s, now) && (r.allowStale || r.isLikelyCaughtUp(s, required, now)) && r.isBetterThan(best) {
+		if r.isReady(now) && r.admits(s, now) && (r.allowStale || r.isLikelyCaughtUp(s, required, now)) && r.isBetterThan(best) && r.mayAnswer(s, b, now) {
 			best = r
 		}
 	}
@@ -135,6 +139,7 @@ func (backend *backend) applyViewToReplicas() {
 		backend.replID = replication.ParseID([]byte(backend.view.Stream))
 		for _, pool := range backend.replicaPools {
 			pool.refreshedAt = 0
+			clear(pool.allowedReads)
 		}
 	}
 }
@@ -165,5 +170,8 @@ func (l *loop) onReplicaDialed(req dialRequest, c *connect.Conn, err error) {
 		return
 	}
 	r.upstream.replica, r.lag, r.connectedAt, r.scripts = r, 0, l.now, nil
+	if m := req.backend.master; m.checksAccess() {
+		m.users.PollReplica(r.addr)
+	}
 	l.wakeAll(waitMaster)
 }

@@ -29,6 +29,9 @@ type readBatch struct {
 	anyKey   bool              // a command may read keys that are not in keys
 	required replication.Epoch // the replica must have what the master had answered by then
 	deadline instant           // when it stops waiting for the replica; see deferBatch
+
+	masterAllows bool    // the master has just answered the same commands for the same login
+	usersAfter   instant // if set, it waits for a list of the master's users from after this time
 }
 
 // unanswered returns the commands that have not been answered yet.
@@ -51,12 +54,13 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 		return false
 	}
 	l.offerLogin(s)
+	s.offerLoginForUsers()
 	b := popOrNew(&l.freeBatches)
 	end := l.parseReadBatch(s, buf, b)
 	var r *replicaConn
 	var deferred bool
 	if b.count > 0 {
-		r, deferred = l.chooseReplica(s, b)
+		r, deferred = l.chooseReplica(s, b, buf[:end])
 	}
 	switch {
 	case r == nil && !s.needsAuthProbe():
@@ -102,6 +106,8 @@ func (s *session) canUseReplica() bool {
 		return false
 	case !s.backend.view.Serving() && s.needsMasterOffset():
 		return false
+	case s.needsNewUsers() && s.listener.cfg.Consistency == config.Eventual: // its reads cannot be deferred
+		return false
 	case s.needsAuthProbe() && (s.backend.view.Serving() || !s.listener.masterWasOpen()):
 		return false
 	case s.state.Subscribed(): // with RESP3 it can send any command, and many libraries do
@@ -112,8 +118,8 @@ func (s *session) canUseReplica() bool {
 
 // masterWasOpen reports whether the last master is known to have accepted connections without a login.
 func (lis *listener) masterWasOpen() bool {
-	last := lis.master.tracker.LastServing()
-	return last != nil && last.View.Proven && config.CurrentLogin(lis.proxy.redisLogin).Password == "" && lis.proxy.nodes.TLS.CertFile == ""
+	last, greeting := lis.master.tracker.LastServing(), lis.master.tracker.Greeting()
+	return last != nil && last.View.Proven && greeting != nil && greeting.Anonymous && !lis.proxy.hasClientCert
 }
 
 // parseReadBatch resets b to describe the commands in buf, and returns the offset at which they end.
@@ -183,5 +189,5 @@ func (l *loop) canServeWithoutMaster(s *session) bool {
 	} else {
 		l.parseReadBatch(s, nil, b) // it will be known once the input is handled
 	}
-	return s.backend.replicaPools[replicaPoolKey{sessionKey(s), s.listener}].pick(s, s.requiredCheckpoint(b), l.now) != nil
+	return s.backend.replicaPools[replicaPoolKey{sessionKey(s), s.listener}].pick(s, b, s.requiredCheckpoint(b), l.now) != nil
 }

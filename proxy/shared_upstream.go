@@ -230,7 +230,7 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 
 // popPlain completes the current command if its reply can take the fast path.
 func (l *loop) popPlain(s *session) bool {
-	if s.backend.master.keys != nil && !s.pending.Empty() {
+	if s.backend.master.users != nil && !s.pending.Empty() {
 		l.recordReply(s, nil)
 	}
 	return s.pending.PopPlain()

@@ -1,6 +1,9 @@
 package redismodel
 
 import (
+	"crypto/sha256"
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -89,6 +92,18 @@ func (c *Conn) hello(args []string) string {
 }
 
 func (c *Conn) whoami([]string) string { return bulk(c.User) }
+
+func (c *Conn) listUsers([]string) string {
+	var lines []string
+	for _, name := range slices.Sorted(maps.Keys(c.node.users)) {
+		line := "user " + name + choose(len(c.node.users[name]) == 0, " on nopass", " on")
+		for _, password := range c.node.users[name] {
+			line += fmt.Sprintf(" #%x", sha256.Sum256([]byte(password)))
+		}
+		lines = append(lines, line+" ~* &* +@all")
+	}
+	return bulks(lines...)
+}
 
 func (c *Conn) selectDB(args []string) string {
 	db, ok := parseInt(args[1])

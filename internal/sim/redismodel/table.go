@@ -12,7 +12,7 @@ type handler func(c *Conn, args []string) string
 
 // handlers has the modelled commands. A container of subcommands may have no handler.
 var handlers = map[string]handler{
-	"hello": (*Conn).hello, "auth": (*Conn).auth, "acl": nil, "acl|whoami": (*Conn).whoami,
+	"hello": (*Conn).hello, "auth": (*Conn).auth, "acl": nil, "acl|list": (*Conn).listUsers, "acl|whoami": (*Conn).whoami,
 	"select": (*Conn).selectDB, "reset": (*Conn).reset, "quit": (*Conn).quit, "ping": (*Conn).ping, "echo": (*Conn).echo,
 
 	"client": nil, "client|id": (*Conn).clientID, "client|setname": (*Conn).setName, "client|getname": (*Conn).getName,
