@@ -129,7 +129,7 @@ func (l *loop) enqueueBatch(r *replicaConn, b *readBatch) {
 	} else {
 		r.out = append(r.out, b.cmds...)
 	}
-	b.replica = r
+	b.replica, b.sentAt = r, l.now
 	r.inFlight.push(b)
 	l.unthrottle(r.upstream)
 }
@@ -238,6 +238,10 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 	if b.session == nil {
 		return
 	}
+	if l.isTooSlowToRepeat(b, reply) {
+		l.failSlowBatch(b)
+		return
+	}
 	commandFailed := reply[0] == '-'
 	if command.ClassifyRefusal(reply) == command.RefusalNotMaster {
 		commandFailed, b.replica.batches.until = false, l.now.Add(maxBackoff)
@@ -255,6 +259,7 @@ func (l *loop) rejectBatch(b *readBatch, reply []byte) {
 func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
 	r.inFlight.pop()
 	if b.session != nil {
+		b.session.readPos.numMoved = 0
 		r.counters.answered.Add(uint64(b.count))
 		b.session.countReplicaReads(b.cmds, b.count)
 		b.session.traffic.Reads += uint64(b.count)
@@ -320,26 +325,32 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	if s == nil {
 		return
 	}
-	if b.answered > 0 {
-		s.countReplicaReads(b.cmds, b.answered)
-		s.traffic.Reads += uint64(b.answered)
-		s.backend.countAnswered(s, b.answered)
-	}
+	l.detachBatch(b)
 	following := s.in.buf
 	s.in.buf = append(l.buffers.appendTo(nil, b.unanswered()), following...)
 	l.buffers.put(following)
-	b.session, s.batch = nil, nil
 	if toMaster {
 		s.readPos.skipReplicas = true
-	}
-	if b.answered > 0 && !b.replica.allowStale { // the delivered replies may be newer than the client's previous position
-		s.recordReplicaRead(b.replica.replInfo.PositionAfterRead(), l.now)
 	}
 	l.updateRetainedBytes(s)
 	if s.phase != phaseClosed && !s.backend.view.Serving() && b.answered == 0 {
 		l.startHold(s, b.startedAt) // so that retries do not extend hold.max_wait
 	}
 	l.wake(s)
+}
+
+// detachBatch ends the wait for b, and records the replies that its client has received.
+func (l *loop) detachBatch(b *readBatch) {
+	s := b.session
+	b.session, s.batch = nil, nil
+	if b.answered > 0 {
+		s.countReplicaReads(b.cmds, b.answered)
+		s.traffic.Reads += uint64(b.answered)
+		s.backend.countAnswered(s, b.answered)
+	}
+	if b.answered > 0 && !b.replica.allowStale { // the delivered replies may be newer than the client's previous position
+		s.recordReplicaRead(b.replica.replInfo.PositionAfterRead(), l.now)
+	}
 }
 
 // abandonBatch records that the client is no longer waiting for its batch.
@@ -360,9 +371,14 @@ func (l *loop) onReplicaLost(r *replicaConn, reason string) {
 	if s := r.streamingSession(); s != nil {
 		l.closeSession(s, closePartialReply)
 	}
+	busy := r.mayBeBusy(l.now)
 	for !r.isIdle() {
 		if b := r.inFlight.pop(); b != nil {
-			l.requeueBatch(b, false)
+			if busy {
+				l.leaveSilentReplica(b)
+			} else {
+				l.requeueBatch(b, false)
+			}
 			l.recycleBatch(b)
 		}
 	}
@@ -401,10 +417,10 @@ func (l *loop) checkReplicaProgress(r *replicaConn) {
 		l.onReplicaLost(r, "is not responding")
 	default:
 		l.resumeAnswered(r, r.replInfo.PositionAfterRead())
-		first := true // the first batch may be the cause of the delay
+		first := true // the first batch is the most likely cause of the delay
 		for _, b := range r.inFlight.items() {
-			if b != nil && (!first || (b.allFast || l.isBatchOverdue(b)) && u.streamMode == streamNone) {
-				l.requeueBatch(b, false)
+			if b != nil && (!first || u.streamMode == streamNone) && (b.allFast || l.isBatchOverdue(b) || !first && !b.mustStay()) {
+				l.leaveSilentReplica(b)
 			}
 			first = first && b == nil
 		}

@@ -31,6 +31,9 @@ type readPosition struct {
 	skipReplicas bool // its next commands go to the master
 
 	unprovenAt instant // when it last had nothing in flight and its pool had lacksAccess; see recordAllowedRead
+
+	numMoved  int    // how many of its next commands have left a silent replica
+	movedFrom string // the address of that replica
 }
 
 // maxDiverted is how many reads in a row go to the master because of the client's earlier reads

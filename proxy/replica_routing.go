@@ -24,6 +24,7 @@ type readBatch struct {
 
 	callsScripts bool    // at least one command is FCALL or EVALSHA_RO
 	startedAt    instant // when the client started waiting for the replies
+	sentAt       instant
 
 	keys     []replication.Slot
 	anyKey   bool              // a command may read keys that are not in keys

@@ -104,7 +104,8 @@ func (s *session) recordRouted(r *command.Route) {
 func (l *loop) forward(s *session) {
 	if s.pending != nil {
 		if s.readPos != nil {
-			s.readPos.skipReplicas = false
+			s.pending.MarkUnansweredBy(s.readPos.movedFrom, s.readPos.numMoved)
+			s.readPos.skipReplicas, s.readPos.numMoved = false, 0
 		}
 		l.startStopwatch(s)
 		s.chooseTimedCommand()

@@ -78,8 +78,8 @@ func TestRulesCompareAcrossVersions(t *testing.T) {
 func TestServerWithoutACLCommand(t *testing.T) {
 	for version, known := range map[string]bool{"5.0.14": true, "7.0.15": false} {
 		n := redistest.NewScriptedNode(t)
-		n.Handle("ACL", func([]string) any { return redistest.Raw("-ERR unknown command `ACL`\r\n") })
-		n.Handle("INFO", func([]string) any { return "redis_version:" + version + "\r\n" })
+		n.Handle("ACL", redistest.Raw("-ERR unknown command `ACL`\r\n"))
+		n.Handle("INFO", redistest.Raw("$22\r\nredis_version:"+version+"\r\n\r\n"))
 		users, err := pollOnce(t, n.Addr(), config.Login{})
 		if (err == nil) != known || known && (!users.IsOpen() || !users.AllowsAll("default")) {
 			t.Errorf("Redis %s: users %+v, error %v", version, users, err)
