@@ -25,7 +25,7 @@ func (all newestWrites) add(cmd *command) {
 func (w *world) recordAcknowledged(cmd *command) {
 	c := cmd.client
 	if cmd.kind == kindPop || slices.Contains(cmd.args, "GET") {
-		c.lastDataWrite = cmd.answeredBy
+		c.lastDataReply = cmd.answeredBy
 	}
 	if cmd.kind == kindPop {
 		c.holdfast.announced = cmd.answeredBy
@@ -63,6 +63,9 @@ func (w *world) checkRead(cmd *command, frame string) {
 	if c.strong() && c.acknowledges() && cmd.value != nil {
 		w.checkConfirmedRead(cmd)
 	}
+	if !cmd.onReplica && len(cmd.runs) == 1 {
+		c.lastDataReply = run
+	}
 	if cmd.value != nil {
 		c.seen[cmd.key] = cmd.value
 	} else {
@@ -82,7 +85,7 @@ func (w *world) checkConsistency(read *command) {
 	}{
 		{c.seen[read.key], "the client has seen"},
 		{read.mustSee, "was acknowledged before"},
-		{w.lastWriteBefore(read.key, c.lastDataWrite), "preceded a write that returned data to the client"},
+		{w.lastWriteBefore(read.key, c.lastDataReply), "preceded a command that returned the master's data to the client"},
 		{w.lastWriteBefore(read.key, announced), "preceded a message or a pop through the same holdfast"},
 	} {
 		if w.misses(read, bound.write) {

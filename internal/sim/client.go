@@ -59,7 +59,7 @@ type clientRecord struct {
 	writeSequence int // of the execution of its newest successful write
 	readSequence  int
 	seen          map[string]*command      // by key: the newest write that it has made or read
-	lastDataWrite *execution               // its last write whose reply had data
+	lastDataReply *execution               // its last command whose reply had data of the master
 	channels      map[string]bool          // true while the subscription is confirmed
 	lastMessage   map[string]string        // by channel
 	subscribedAt  map[string]time.Duration // by channel: the last confirmation
