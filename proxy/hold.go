@@ -125,7 +125,8 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 		l.closeSession(s, closeTunnelLost)
 		return
 	}
-	if s.phase == phaseAttached && (s.wait.reason != waitReplicas || s.pending != nil) {
+	keepsUpstream := s.pending == nil && (s.wait.reason == waitReplicas || s.wait.reason == waitMaster && s.state.Subscribed()) // its master may serve again
+	if s.phase == phaseAttached && !keepsUpstream {
 		// Recover the commands in flight as if the connection were lost. A partly written command
 		// has certainly not been executed.
 		l.leaveUpstream(s)

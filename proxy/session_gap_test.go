@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/redistest"
 )
 
@@ -88,4 +89,18 @@ func TestRefusalInTransactionKeepsSubscription(t *testing.T) {
 	if after := connection(); after != before {
 		t.Errorf("the subscription has moved from %s to %s, and may have missed messages", before, after)
 	}
+}
+
+func TestExpiredPingKeepsSubscription(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = 0 })
+	c := env.dial()
+	c.doExpectPrefix("*3", "SUBSCRIBE", "ch")
+	env.fenceMaster()
+	env.waitForViewApplied()
+	c.doExpectPrefix("-MASTERDOWN ", "PING")
+	env.doOnNode(node, "PUBLISH", "ch", "x")
+	env.abortFailover()
+	c.expect(array(bulk("message"), bulk("ch"), bulk("x")))
+	c.doExpect(array(bulk("pong"), bulk("")), "PING")
 }
