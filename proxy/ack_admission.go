@@ -132,11 +132,25 @@ func (l *loop) admitCommand(s *session, r *command.Route) admission {
 		return admitNow
 	case s.stallIfPending(): // a pending MULTI would make this command part of a transaction
 		return admitLater
+	case l.awaitCommandTable(s):
+		return admitLater
 	case a == admitNever:
 		return admitNever
 	}
 	s.wait.needs = needs
 	return admitLater
+}
+
+// awaitCommandTable requests an upstream if none has fetched the command table yet, without which a
+// read counts as a write. It reports whether the session must wait for that upstream.
+func (l *loop) awaitCommandTable(s *session) bool {
+	if s.backend.master.server.Table() != nil {
+		return false
+	}
+	if s.phase == phaseIdle {
+		l.requestUpstream(s)
+	}
+	return s.upstream == nil
 }
 
 // nextCommandAwaitsReplicas reports whether the command that admitCommand has deferred must still wait.

@@ -138,3 +138,19 @@ func TestHalfCloseDuringRightsCheckLosesNoWrite(t *testing.T) {
 	a.closeWrite()
 	a.expect(integer(2))
 }
+
+// Until a connection has fetched the command table, holdfast cannot tell a read from a write.
+func TestFirstReadIsServedWithoutAckRights(t *testing.T) {
+	for _, password := range []string{"", "secret"} {
+		t.Run("password="+password, func(t *testing.T) {
+			c := newOwnUserCluster(t, redistest.Options{Password: password}, "off")
+			env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, time.Second), withOwnUser)
+			a := env.dial()
+			if password != "" {
+				a.doExpect(ok, "AUTH", password)
+			}
+			a.doExpect(integer(0), "EXISTS", "n")
+			a.doExpectPrefix("-NOREPLICAS", "INCR", "n")
+		})
+	}
+}
