@@ -134,6 +134,8 @@ func (l *loop) admitCommand(s *session, r *command.Route) admission {
 		return admitLater
 	case l.awaitCommandTable(s):
 		return admitLater
+	case a == admitNever && s.isUnauthenticated(): // it gets the node's NOAUTH, and learns nothing of holdfast's login
+		return admitNow
 	case a == admitNever:
 		return admitNever
 	}

@@ -147,6 +147,7 @@ func TestFirstReadIsServedWithoutAckRights(t *testing.T) {
 			env := newTestEnv(t, c.Nodes[0].Addr, withAcknowledge(1, time.Second), withOwnUser)
 			a := env.dial()
 			if password != "" {
+				a.doExpectPrefix("-NOAUTH", "INCR", "n")
 				a.doExpect(ok, "AUTH", password)
 			}
 			a.doExpect(integer(0), "EXISTS", "n")
