@@ -42,3 +42,53 @@ func TestUnreplicatedStateIsReadOnMaster(t *testing.T) {
 	}
 	env.awaitReplicaReads(5, func() { a.doExpectPrefix("*100", "HGETALL", "h") })
 }
+
+const (
+	luaDeliveries = "return redis.call('XPENDING', 's', 'g', '-', '+', 1)[1][4]"
+	luaLength     = "return redis.call('XLEN', 's')"
+)
+
+func TestScriptsReadUnreplicatedStateOnMaster(t *testing.T) {
+	env, a, _ := newUnreplicatedStateEnv(t)
+	for _, script := range []string{luaDeliveries, strings.Replace(luaDeliveries, "'XPENDING'", "ARGV[1]", 1)} {
+		sha := strings.Fields(a.do("SCRIPT", "LOAD", script))[1]
+		for range 5 {
+			a.doExpect(integer(3), "EVAL_RO", script, "0", "XPENDING")
+			a.doExpect(integer(3), "EVALSHA_RO", sha, "0", "XPENDING")
+		}
+	}
+	env.awaitReplicaReads(5, func() { a.doExpect(integer(1), "EVAL_RO", luaLength, "0") })
+}
+
+func TestFunctionsReadUnreplicatedStateOnMaster(t *testing.T) {
+	env, a, direct := newUnreplicatedStateEnv(t)
+	load := func(c *client, body string) {
+		c.doExpect(bulk("lib"), "FUNCTION", "LOAD", "REPLACE",
+			"#!lua name=lib\nredis.register_function{function_name='f', flags={'no-writes'}, callback=function() "+body+" end}")
+		c.doExpect(integer(1), "WAIT", "1", "0")
+	}
+	for _, loader := range []*client{a, direct} {
+		load(loader, luaLength)
+		env.awaitReplicaReads(5, func() { a.doExpect(integer(1), "FCALL_RO", "f", "0") })
+		if load(loader, luaDeliveries); loader == direct {
+			eventually(t, "the new code to be noticed", func() bool { return a.do("FCALL_RO", "f", "0") == integer(3) })
+		}
+		for range 50 {
+			a.doExpect(integer(3), "FCALL_RO", "f", "0")
+			a.doExpect(integer(3), "FCALL", "F", "0")
+		}
+	}
+}
+
+func TestFunctionsWithUnreadableCodeStayOnMaster(t *testing.T) {
+	env, a, direct := newUnreplicatedStateEnv(t)
+	direct.doExpect(bulk("lib"), "FUNCTION", "LOAD",
+		"#!lua name=lib\nredis.register_function{function_name='f', flags={'no-writes'}, callback=function() "+luaDeliveries+" end}")
+	direct.doExpect(integer(1), "WAIT", "1", "0")
+	direct.doExpect(ok, "ACL", "SETUSER", "default", "-function|list")
+	eventually(env.t, "FUNCTION LIST to be refused", func() bool {
+		a.doExpect(integer(3), "FCALL_RO", "f", "0")
+		return strings.Contains(direct.do("ACL", "LOG"), "function|list")
+	})
+	a.doExpect(integer(3), "FCALL_RO", "f", "0")
+}

@@ -161,6 +161,8 @@ func (l *loop) addToBatch(s *session, b *readBatch, table *command.Table, cmd []
 		return false
 	case r.Kind == command.Script && !s.backend.master.server.Scripts.Has(cmd):
 		return false
+	case r.Turns && !l.runsPortableCode(s, table, cmd):
+		return false
 	}
 	b.count++
 	b.allFast = b.allFast && r.Fast

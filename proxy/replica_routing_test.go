@@ -300,6 +300,7 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 			}
 			loadLibrary("'no-writes'")
 			a := env.writeAndAwaitReplicaRead("k", "1")
+			env.awaitReplicaReads(1, func() { a.doExpect(bulk("1"), "FCALL", "get", "1", "k") }) // holdfast has read the code
 			before, _ := env.replicaReadCounts()
 			for range 100 {
 				a.send(encodePipeline("GET k", "FCALL get 1 k", "fcall get 1 k", "FCALL_RO get 1 k"))

@@ -14,11 +14,17 @@ func (l *loop) refreshServerInfo(s *session) {
 	if !m.server.Outdated() || !v.Serving() || s.isUnauthenticated() || !m.server.BeginRefresh(v, sessionKey(s).user) {
 		return
 	}
-	spec := connect.Spec{
+	spec := l.serverInfoSpec(s)
+	l.proxy.running.Go(func() { connect.Refresh(ctx, spec) })
+}
+
+// serverInfoSpec describes a connection that queries the master with the session's login.
+func (l *loop) serverInfoSpec(s *session) connect.Spec {
+	m, v := s.backend.master, s.backend.view
+	return connect.Spec{
 		Purpose: connect.Shared, Plan: s.listener.newReplayPlan(s.state.Identity(), nil),
 		Nodes: l.proxy.nodes, Timeout: l.proxy.nodeTimeout, View: v, Role: m.role, Tracker: m.tracker, Server: &m.server,
 	}
-	l.proxy.running.Go(func() { connect.Refresh(ctx, spec) })
 }
 
 // needsObserving reports whether the success of a plain command would show something about the node
@@ -29,7 +35,8 @@ func (m *master) needsObserving(r *command.Route, cmd []byte) bool {
 			return m.server.Scripts.Use(sha)
 		}
 	}
-	return (r.Pin == command.PinAdmin || r.Pin == command.PinModule || r.Pin == command.PinUnknown) && m.server.ShowsChange(cmd)
+	return (r.Pin == command.PinAdmin || r.Pin == command.PinModule || r.Pin == command.PinUnknown) && m.server.ShowsChange(cmd) ||
+		r.Writes && connect.LoadsFunctions(cmd)
 }
 
 // observeSuccess handles the success of a command for which needsObserving was true.

@@ -129,8 +129,7 @@ type handshake struct {
 	certificate *tls.Certificate // holdfast's client certificate, or nil
 	result      Conn
 
-	refreshes     bool // see Refresh
-	refreshDenied bool // the user may not run COMMAND
+	query func() error // if set, it replaces everything after the login
 }
 
 // open dials the node, runs the handshake and duplicates the descriptor.
@@ -211,9 +210,9 @@ func (h *handshake) run(ctx context.Context, c net.Conn) error {
 			return err
 		}
 	}
-	if h.refreshes {
+	if h.query != nil {
 		if !res.LoginRequired {
-			h.refreshDenied, err = h.fetchDescription()
+			err = h.query()
 		}
 		return err
 	}

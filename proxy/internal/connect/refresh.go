@@ -51,6 +51,9 @@ func (s *Server) ShowsChange(cmd []byte) bool {
 
 // ObserveSuccess marks the server as outdated if the node has accepted a command that shows a change.
 func (s *Server) ObserveSuccess(cmd []byte) {
+	if len(cmd) > 0 && LoadsFunctions(cmd) {
+		s.Functions.forget()
+	}
 	if len(cmd) == 0 || !s.ShowsChange(cmd) {
 		return
 	}
@@ -78,7 +81,12 @@ func (s *Server) BeginRefresh(v *sentinel.View, user string) bool {
 // Refresh fetches the command table and the argument size limit on a new connection. After a failure
 // the server is still outdated. Like Open, it blocks.
 func Refresh(ctx context.Context, spec Spec) {
-	h := handshake{Spec: spec, refreshes: true}
+	h := handshake{Spec: spec}
+	var denied bool // the user may not run COMMAND
+	h.query = func() (err error) {
+		denied, err = h.fetchDescription()
+		return err
+	}
 	err := h.open(ctx)
 	if err == nil {
 		sys.Close(h.result.FD)
@@ -87,10 +95,10 @@ func Refresh(ctx context.Context, spec Spec) {
 	s.loader.mu.Lock()
 	defer s.loader.mu.Unlock()
 	s.refresh.running = false
-	if h.refreshDenied && s.loader.view == spec.View {
+	if denied && s.loader.view == spec.View {
 		s.loader.deniedUsers[spec.Plan.Login.Username] = true
 	}
-	if err != nil || h.refreshDenied || h.result.LoginRequired {
+	if err != nil || denied || h.result.LoginRequired {
 		s.MarkOutdated()
 	}
 }

@@ -17,11 +17,12 @@ import (
 // Server is what all loops know about the node that serves one master name. The zero value is ready
 // to use, and it is safe for concurrent use.
 type Server struct {
-	Scripts ScriptCache
-	table   atomic.Pointer[command.Table]
-	maxBulk atomic.Int64
-	loader  infoLoader
-	refresh refreshState
+	Scripts   ScriptCache
+	Functions FunctionList
+	table     atomic.Pointer[command.Table]
+	maxBulk   atomic.Int64
+	loader    infoLoader
+	refresh   refreshState
 }
 
 // Table returns the node's command table, or nil if none has been loaded.

@@ -1,0 +1,113 @@
+package connect
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"holdfast/proxy/command"
+	"holdfast/proxy/internal/sys"
+	"holdfast/resp"
+)
+
+// FunctionList knows which of the master's functions a replica may run. Any client of the master can
+// replace a library, so the list is fetched again and again while functions are called. The zero
+// value is ready to use, and it is safe for concurrent use.
+type FunctionList struct {
+	mu        sync.Mutex
+	portable  map[string]bool // by lower-case name
+	fetchedAt time.Time       // when the fetch of portable began
+	nextFetch time.Time
+	fetching  bool
+	changed   bool // a library was loaded during the fetch
+}
+
+const (
+	functionFetchInterval = time.Second
+	maxFunctionListAge    = 2 * time.Second
+	functionRetryInterval = 10 * time.Second // after a refusal, each of which is in the ACL LOG
+)
+
+// Check reports whether a replica may run a function, and whether the caller must now call
+// FetchFunctions. Without a master, the last list applies.
+func (f *FunctionList) Check(name []byte, now time.Time, hasMaster bool) (portable, fetch bool) {
+	lower := command.Lower(name)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if fetch = hasMaster && !f.fetching && !now.Before(f.nextFetch); fetch {
+		f.fetching, f.changed = true, false
+	}
+	return f.portable[lower] && (!hasMaster || now.Sub(f.fetchedAt) < maxFunctionListAge), fetch
+}
+
+// LoadsFunctions reports whether cmd can add or replace a library.
+func LoadsFunctions(cmd []byte) bool {
+	if !command.Is(resp.Name(cmd), "function") {
+		return false
+	}
+	args := resp.Args(nil, cmd)
+	return len(args) > 1 && (command.Is(args[1], "load") || command.Is(args[1], "restore"))
+}
+
+// forget discards the list, and the result of a fetch in progress.
+func (f *FunctionList) forget() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.portable, f.changed = nil, true
+}
+
+// FetchFunctions fetches the server's FunctionList on a new connection. Like Open, it blocks.
+func FetchFunctions(ctx context.Context, spec Spec) {
+	startedAt := time.Now()
+	h := handshake{Spec: spec}
+	var portable map[string]bool
+	interval := functionFetchInterval
+	h.query = func() error {
+		reply, err := h.Do("FUNCTION", "LIST", "WITHCODE")
+		if err == nil {
+			portable = portableFunctions(spec.Server.Table(), reply)
+		} else if ctx.Err() == nil {
+			interval = functionRetryInterval
+		}
+		return err
+	}
+	if h.open(ctx) == nil {
+		sys.Close(h.result.FD)
+	}
+	f := &spec.Server.Functions
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.fetching, f.nextFetch = false, startedAt.Add(interval)
+	if portable != nil && !f.changed {
+		f.portable, f.fetchedAt = portable, startedAt
+	}
+}
+
+// portableFunctions parses the reply to FUNCTION LIST WITHCODE. A function can call any code of its
+// library.
+func portableFunctions(table *command.Table, reply []byte) map[string]bool {
+	portable := map[string]bool{}
+	for library := range resp.Elements(reply) {
+		engine, _ := resp.String(mapValue(library, "engine"))
+		code, _ := resp.String(mapValue(library, "library_code"))
+		if !command.Is(engine, "lua") || len(code) == 0 || !IsPortableCode(table, string(code)) {
+			continue
+		}
+		for function := range resp.Elements(mapValue(library, "functions")) {
+			name, _ := resp.String(mapValue(function, "name"))
+			portable[command.Lower(name)] = true
+		}
+	}
+	return portable
+}
+
+// mapValue returns the value of a key in a map reply, or nil.
+func mapValue(reply []byte, key string) []byte {
+	for pair := range slices.Chunk(slices.Collect(resp.Elements(reply)), 2) {
+		if name, _ := resp.String(pair[0]); string(name) == key && len(pair) == 2 {
+			return pair[1]
+		}
+	}
+	return nil
+}
