@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/internal/redistest"
+	"holdfast/internal/redistest/oldserver"
 	"holdfast/node"
 )
 
@@ -22,7 +23,7 @@ func TestOldServerIsReported(t *testing.T) {
 			if strings.HasPrefix(c.server, "redis") {
 				n = redistest.New(t, redistest.Options{Server: redistest.RequireServer(t, c.server)}).Nodes[0]
 			} else {
-				n = &redistest.Node{Addr: redistest.ImitateOld(t, redistest.New(t, redistest.Options{}).Nodes[0], c.server)}
+				n = &redistest.Node{Addr: oldserver.Imitate(t, redistest.New(t, redistest.Options{}).Nodes[0], c.server)}
 			}
 			polled, m := pollRealNodes(t, n)
 			s := healthySnapshot("m")

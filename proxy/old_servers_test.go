@@ -6,6 +6,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/redistest/oldserver"
 )
 
 // startOldServer starts a node, and returns the address at which it has an old version.
@@ -20,7 +21,7 @@ func forEachOldServer(t *testing.T, test func(t *testing.T, start startOldServer
 					return n, n.Addr
 				}
 				n := startRedisWithPassword(t, password)
-				return n, redistest.ImitateOld(t, n, version)
+				return n, oldserver.Imitate(t, n, version)
 			})
 		})
 	}
@@ -113,7 +114,7 @@ func TestOldServerClientLogsInItself(t *testing.T) {
 
 func TestOldServerUnblocksClientByID(t *testing.T) {
 	n := startRedis(t)
-	env := newTestEnv(t, redistest.ImitateOld(t, n, "5.0"))
+	env := newTestEnv(t, oldserver.Imitate(t, n, "5.0"))
 	worker := env.dial()
 	id := strings.Trim(worker.do("CLIENT", "ID"), ":\r\n")
 	worker.sendCommand("BLPOP", "q", "0")
@@ -123,7 +124,7 @@ func TestOldServerUnblocksClientByID(t *testing.T) {
 }
 
 func TestOldServerDoesNotAnswerRESP3ClientInRESP2(t *testing.T) {
-	old := redistest.ImitateOld(t, startRedis(t), "5.0")
+	old := oldserver.Imitate(t, startRedis(t), "5.0")
 	env := newTestEnv(t, startRedis(t).Addr)
 	a := env.dial()
 	a.doExpectPrefix("%", "HELLO", "3")

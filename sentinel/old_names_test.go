@@ -7,6 +7,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/redistest"
+	"holdfast/internal/redistest/oldserver"
 )
 
 func TestOldSentinelListsReplicas(t *testing.T) {
@@ -29,7 +30,7 @@ func TestOldNodeIsReconfigured(t *testing.T) {
 	for _, version := range []string{"3.2", "4.0", "5.0"} {
 		t.Run(version, func(t *testing.T) {
 			cluster, master, replica := startRealNodes(t)
-			addr, ctx := redistest.ImitateOld(t, master, version), t.Context()
+			addr, ctx := oldserver.Imitate(t, master, version), t.Context()
 			cluster.sentinels[0].Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Addr = addr })
 			s := newTestSwitchover(t, cluster, addr)
 			var err error

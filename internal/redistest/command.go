@@ -37,7 +37,7 @@ func (n *Node) Do(ctx context.Context, args ...any) (any, error) {
 	}
 	// Closing on cancellation unblocks a read from a frozen node.
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	reply, err := authAndSend(wrapClientTLS(conn), n.password, args)
+	reply, err := authAndSend(WrapClientTLS(conn), n.password, args)
 	var replyErr ReplyError
 	if err != nil && !errors.As(err, &replyErr) {
 		err = fmt.Errorf("%s: %v: %w", n.Name, args[0], errors.Join(err, ctx.Err()))

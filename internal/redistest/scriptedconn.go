@@ -29,7 +29,7 @@ type Conn struct {
 }
 
 func newConn(s *ScriptedServer, id int, nc net.Conn) *Conn {
-	c := &Conn{server: s, id: id, socket: nc, stream: wrapServerTLS(nc), proto: 2, done: make(chan struct{}),
+	c := &Conn{server: s, id: id, socket: nc, stream: WrapServerTLS(nc), proto: 2, done: make(chan struct{}),
 		channels: make(map[string]bool), patterns: make(map[string]bool)}
 	c.Writer = redcon.NewWriter(lockedWriter{c})
 	return c

@@ -26,16 +26,16 @@ func listenConf(n *Node) string {
 	return b.String()
 }
 
-// wrapClientTLS wraps nc in a TLS client if TLS is set.
-func wrapClientTLS(nc net.Conn) net.Conn {
+// WrapClientTLS wraps nc in a TLS client if TLS is set.
+func WrapClientTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
 	}
 	return tls.Client(nc, &tls.Config{InsecureSkipVerify: true}) // tests also give servers invalid certificates
 }
 
-// wrapServerTLS wraps nc in a TLS server if TLS is set.
-func wrapServerTLS(nc net.Conn) net.Conn {
+// WrapServerTLS wraps nc in a TLS server if TLS is set.
+func WrapServerTLS(nc net.Conn) net.Conn {
 	if TLS == nil {
 		return nc
 	}

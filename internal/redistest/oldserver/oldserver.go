@@ -1,4 +1,5 @@
-package redistest
+// Package oldserver imitates versions of Redis that cannot be installed.
+package oldserver
 
 import (
 	"fmt"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/tidwall/redcon"
 
+	"holdfast/internal/redistest"
 	"holdfast/internal/respclient"
 	"holdfast/resp"
 )
@@ -19,9 +21,9 @@ import (
 // oldServer is a version of Redis that cannot be installed: "3.2", "4.0" or "5.0".
 type oldServer string
 
-// ImitateOld returns an address at which n replies like Redis "3.2", "4.0" or "5.0", as far as
+// Imitate returns an address at which n replies like Redis "3.2", "4.0" or "5.0", as far as
 // holdfast's own commands and blocking commands are concerned. It does not support subscribers.
-func ImitateOld(tb testing.TB, n *Node, version string) (addr string) {
+func Imitate(tb testing.TB, n *redistest.Node, version string) (addr string) {
 	tb.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -41,7 +43,7 @@ func ImitateOld(tb testing.TB, n *Node, version string) (addr string) {
 				continue
 			}
 			conns = append(conns, client, server)
-			client, server = wrapServerTLS(client), wrapClientTLS(server)
+			client, server = redistest.WrapServerTLS(client), redistest.WrapClientTLS(server)
 			sent := make(chan string, 1<<12)
 			serving.Go(func() { oldServer(version).forwardRequests(server, client, sent); server.Close() })
 			serving.Go(func() { oldServer(version).forwardReplies(client, server, sent); client.Close() })
