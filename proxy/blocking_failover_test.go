@@ -75,3 +75,17 @@ func TestDrainUnblocksWithEitherLogin(t *testing.T) {
 		})
 	}
 }
+
+func TestDisconnectIsNoticedBehindLongPipeline(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	c := env.dial()
+	c.send(encodeCommand("BLPOP q 0"))
+	env.waitForBlockedClients(node, 1)
+	must(t, c.nc.SetWriteDeadline(time.Now().Add(testTimeout)))
+	c.send(strings.Repeat(encodeCommand("SET k "+strings.Repeat("x", 1<<10)), 8<<10))
+	c.close()
+	env.waitForBlockedClients(node, 0)
+	env.doOnNode(node, "RPUSH", "q", "job")
+	env.dial().doExpect(bulk("job"), "LPOP", "q")
+}

@@ -81,10 +81,11 @@ func (s *session) cannotBeServed() bool {
 	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
 }
 
-// fillBacklog reads one buffer into the backlog of a client that cannot be served now. Above
-// hold.max_bytes it reads nothing, and the next tick frees space.
+// fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that has
+// sent more than readAhead buffers. Above hold.max_bytes it reads nothing, and the next tick frees space.
 func (l *loop) fillBacklog(s *session) {
-	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !s.cannotBeServed() ||
+	behindBlocking := s.in.stalled && s.mayBeBlocked() && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
+	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !behindBlocking && !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.isQuiescing(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
