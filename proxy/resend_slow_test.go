@@ -25,21 +25,22 @@ func (env *testEnv) awaitSilence(count int) {
 
 // A frozen node stands for one that runs the command: holdfast cannot tell them apart.
 func TestSlowReadIsNotSentToNextMaster(t *testing.T) {
-	for _, slow := range []string{"KEYS *", "SCAN 0 COUNT 1000000", "EVAL_RO return 0", "SINTER a b", "MULTI,KEYS *,EXEC"} {
-		t.Run(slow, func(t *testing.T) {
+	for _, slow := range []string{"KEYS *", "SCAN 0 COUNT 50000", "SCAN 0 MATCH " + strings.Repeat("*a", 200), "EVAL_RO return 0",
+		"SINTER" + strings.Repeat(" a", 11), "MULTI,KEYS *,EXEC"} {
+		t.Run(slow[:min(len(slow), 20)], func(t *testing.T) {
 			one, two := startRedis(t), startRedis(t)
 			env := newTestEnv(t, one.Addr)
 			c, commands := env.dial(), strings.Split(slow, ",")
 			c.doExpect(ok, "CLIENT", "NO-EVICT", "on") // one upstream carries all commands
 			must(t, one.Freeze())
-			c.send(encodeCommand("GET k") + encodePipeline(commands...) + encodeCommand("HGETALL h"))
+			c.send(encodeCommand("GET k") + encodePipeline(commands...) + encodePipeline("HGETALL h", "SINTER a b"))
 			env.awaitSilence(1)
 			env.switchMaster(two.Addr)
 			c.expect("$-1\r\n")
 			for range commands {
 				c.expectPrefix("-UNCERTAIN ")
 			}
-			c.expect(array())
+			c.expect(array(), array())
 		})
 	}
 }

@@ -3,6 +3,7 @@ package inflight
 import (
 	"hash/crc32"
 	"slices"
+	"strconv"
 	"strings"
 
 	"holdfast/proxy/command"
@@ -21,13 +22,23 @@ const (
 	Unbounded             // long even with ordinary keys or a short reply, like KEYS
 )
 
-var unboundedCommands = strings.Fields(`keys lcs stralgo sort_ro eval_ro evalsha_ro fcall_ro lolwut pfselftest
-	sdiff sinter sintercard sunion zdiff zinter zintercard zunion`)
+var (
+	unboundedCommands = strings.Fields("keys lcs stralgo sort_ro eval_ro evalsha_ro fcall_ro lolwut pfselftest")
+	setOperations     = strings.Fields("sdiff sinter sintercard sunion zdiff zinter zintercard zunion")
+)
+
+// Beyond these limits a command can be slow without a huge key.
+const (
+	maxSetOperationArgs = 10
+	maxScanCount        = 10_000
+	maxScanPattern      = 256
+)
 
 // CostOf returns the Cost of cmd. t may be nil.
 func CostOf(cmd []byte, t *command.Table) Cost {
-	switch r := t.Lookup(cmd); {
-	case slices.Contains(unboundedCommands, command.Lower(resp.Name(cmd))), r.UsesCursor && hasLargeCount(cmd):
+	switch r, name := t.Lookup(cmd), command.Lower(resp.Name(cmd)); {
+	case slices.Contains(unboundedCommands, name), r.UsesCursor && isLargeScan(cmd),
+		slices.Contains(setOperations, name) && len(resp.Args(nil, cmd))-1 > maxSetOperationArgs:
 		return Unbounded
 	case r.Fast, r.Pin == command.PinBlocking, r.Kind != command.Plain, r.ReportsRole, r.Reads && !r.UsesData():
 		return Quick
@@ -35,12 +46,13 @@ func CostOf(cmd []byte, t *command.Table) Cost {
 	return Linear
 }
 
-// hasLargeCount reports whether a scan has a COUNT of 100,000 or more, which makes it like KEYS.
-func hasLargeCount(cmd []byte) bool {
+// isLargeScan reports whether the options of a scan make it like KEYS.
+func isLargeScan(cmd []byte) bool {
 	args := resp.Args(nil, cmd)
-	for i := len(args) - 2; i >= 2; i-- {
-		if command.IsOption(args[i], "count") {
-			return len(args[i+1]) >= len("100000")
+	for i := 2; i+1 < len(args); i++ {
+		count, _ := strconv.Atoi(string(args[i+1]))
+		if command.IsOption(args[i], "count") && count > maxScanCount || command.IsOption(args[i], "match") && len(args[i+1]) > maxScanPattern {
+			return true
 		}
 	}
 	return false
