@@ -47,16 +47,19 @@ func TestScriptFlushedBeforeCrashStaysFlushed(t *testing.T) {
 		ownUser, appRights string
 		callsScript        bool
 	}{
-		"holdfast has no login":      {"", "-@dangerous", false},
-		"only holdfast may check":    {"default", "-script|exists", false},
-		"holdfast may only run INFO": {"probe", "-script|exists", false},
-		"nobody may check":           {"", "-script|exists -@dangerous", true},
+		"holdfast has no login":       {"", "-@dangerous", false},
+		"only holdfast may check":     {"default", "-script|exists", false},
+		"only the listener may check": {"listener", "-script|exists -@dangerous", false},
+		"holdfast may only run INFO":  {"probe", "-script|exists", false},
+		"nobody may check":            {"", "-script|exists -@dangerous", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			users := strings.Fields("--user probe on >pw +info +ping +role --user app on >pw ~* +@all " + test.appRights)
 			one, two := startRedisWithPassword(t, "pw", users...), startRedisWithPassword(t, "pw", users...)
 			env := newTestEnv(t, one.Addr, func(cfg *config.Config) {
-				if test.ownUser != "" {
+				if test.ownUser == "listener" {
+					cfg.Listeners[0].Redis.Password = "pw"
+				} else if test.ownUser != "" {
 					cfg.Redis.Username, cfg.Redis.Password = test.ownUser, "pw"
 				}
 			})

@@ -97,7 +97,7 @@ type master struct {
 	server     connect.Server
 	cursors    cursorTable
 	keys       *replication.KeyTable // nil unless a listener needs it for reads from replicas
-	redisLogin config.Login          // of that listener
+	redisLogin config.Login          // of that listener, or else the tracker's
 	users      *acl.Watcher          // nil unless a listener has reads: replicas; see watchUsers
 	waiting    atomic.Int64          // clients waiting for an upstream
 	inFailover atomic.Bool           // set by watchViews from the end of a serving View until no client is waiting
@@ -149,7 +149,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		}
 		m := byName[tracker.Name()]
 		if m == nil {
-			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, replicaReads: map[string]*replicaReadCounters{}}
+			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, redisLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
 			byName[m.name] = m
 			p.masters = append(p.masters, m)
 		}
