@@ -198,7 +198,7 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 	})
 	if err != nil {
 		n.Fault, n.timedOut = err.Error(), node.IsUnreachable(err)
-		if n.Refused = node.Refused(err) && (strings.HasPrefix(n.Fault, "WRONGPASS") || strings.HasPrefix(n.Fault, "NOAUTH")); n.Refused && p.logins[name] == (config.Login{}) {
+		if n.Refused = node.Refused(err) && node.LoginRefused(err); n.Refused && p.logins[name] == (config.Login{}) {
 			return polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login; clients authenticate themselves
 		}
 	}
