@@ -244,16 +244,17 @@ func TestRefusedOrDryRunSwitchoverChangesNothing(t *testing.T) {
 	}
 }
 
-// startBlockedClient starts a client that cannot be drained: it pipelines a command behind a
-// blocking one.
+// startBlockedClient starts a client that cannot be drained: it does not read a reply that is larger
+// than all buffers.
 func (env *switchoverEnv) startBlockedClient() {
 	env.t.Helper()
 	c := env.dial(env.t)
-	c.expect(env.t, "PING", "+PONG")
-	c.SendRaw("BLPOP queue 0\r\nPING\r\n")
+	c.expect(env.t, "SETRANGE large 999999 x", ":1000000")
+	c.expect(env.t, "WATCH k", "+OK") // for a connection of its own
+	c.SendRaw("MGET" + strings.Repeat(" large", 100) + "\r\n")
 	env.awaitStatus(env.t, "a client is blocked", func(health.Status) bool {
-		info, _ := env.oldMaster.Info(env.t.Context(), "clients")
-		return info["blocked_clients"] == "1"
+		info, _ := env.oldMaster.Info(env.t.Context(), "commandstats")
+		return info["cmdstat_mget"] != ""
 	})
 }
 
