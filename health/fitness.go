@@ -200,12 +200,12 @@ func (e *evaluator) evaluate(now time.Time, loopErr *error, stats sentinel.Stats
 	masters := slices.DeleteFunc(slices.Clone(stats.Masters), func(m sentinel.MasterStats) bool {
 		return !slices.ContainsFunc(listeners, func(l proxy.ListenerStats) bool { return l.Master == m.View.Name })
 	})
+	forStanding, forTakeover := e.withoutLost(now, masters, stats.Sentinels)
 	// The Sentinels of one master may have been stopped with it. Those of another show that this is no minority.
 	hasQuorum := slices.ContainsFunc(masters, func(m sentinel.MasterStats) bool { return m.CutOff == "" && m.SightedSentinels >= m.NeededSentinels })
 	mayBeCutOff := func(m sentinel.MasterStats) bool {
-		return !hasQuorum && (m.CutOff != "" || !isUnmonitored(m, stats.Sentinels))
+		return !hasQuorum && (m.CutOff != "" || !e.losses[m.View.Name].unmonitored)
 	}
-	forStanding, forTakeover := e.withoutLost(now, masters, stats.Sentinels)
 	f.Standing, f.Why = computeStanding(now, loopErr, forStanding, mayBeCutOff, listeners, proxyStats.Masters)
 	switch {
 	case f.Standing > vip.Helpless:

@@ -20,13 +20,14 @@ const lossSettleTime = 10 * time.Second
 type loss struct {
 	since        time.Time // zero unless it is lost
 	ignoredUntil time.Time
+	unmonitored  bool
 }
 
 // isUnmonitored reports whether most Sentinels answer that they do not know m, and at most one, which
-// is silent, may still monitor it.
-func isUnmonitored(m sentinel.MasterStats, sentinels []sentinel.SentinelStats) bool {
+// is silent, may still monitor it. That stays so if they stop answering.
+func (l loss) isUnmonitored(m sentinel.MasterStats, sentinels []sentinel.SentinelStats) bool {
 	return m.SightedSentinels == 0 && m.KnownSentinels <= 1 &&
-		2*countReports(m, sentinels, func(r sentinel.Report) bool { return !r.Known }) > len(sentinels)
+		(l.unmonitored || 2*countReports(m, sentinels, func(r sentinel.Report) bool { return !r.Known }) > len(sentinels))
 }
 
 // isDead reports whether enough Sentinels for a failover consider m down.
@@ -52,7 +53,9 @@ func (e *evaluator) withoutLost(now time.Time, masters []sentinel.MasterStats, s
 		e.losses = make(map[string]loss)
 	}
 	for _, m := range masters {
-		l, lost := e.losses[m.View.Name], isUnmonitored(m, sentinels) || isDead(m, sentinels)
+		l := e.losses[m.View.Name]
+		l.unmonitored = l.isUnmonitored(m, sentinels)
+		lost := l.unmonitored || isDead(m, sentinels)
 		switch {
 		case !lost:
 			l.since = time.Time{}

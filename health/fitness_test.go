@@ -345,3 +345,13 @@ func TestOnlyAMinorityIsBarred(t *testing.T) {
 	fx.expectAfter(0, "?")
 	fx.expectAfter(startupGrace, "helpless: Redis master other")
 }
+
+func TestMisspeltMasterStaysLostWhileSentinelsAreDown(t *testing.T) {
+	fx := newFitnessFixture(t)
+	other := fx.addLostMaster(sentinel.Report{}, 0, 0)
+	fx.expectAfter(0, "")
+	fx.sentinel.Sentinels[1].Connected, fx.sentinel.Sentinels[2].Connected = false, false
+	fx.expectAfter(time.Minute, "")
+	other.KnownSentinels, other.SightedSentinels = 1, 1
+	fx.expectAfter(time.Minute, "helpless: Redis master other")
+}
