@@ -92,7 +92,7 @@ func isUnknownToNode(err error) bool {
 
 // checkAckRights reports the listeners that get no confirmations from n, now or after a failover.
 func (s Snapshot) checkAckRights(l *troubleList, m sentinel.MasterStats, n Node) {
-	const remedy = "holdfast's own login (redis.username, redis.password) needs +spublish +role +wait &" + ackChannel + " on every node"
+	const remedy = "holdfast's own login (redis.username, redis.password) needs +role +wait and, since Redis 7, +spublish &" + ackChannel + " on every node"
 	for _, r := range n.ackRefusals {
 		consequence := "writes are refused"
 		if r.continues {
