@@ -43,7 +43,7 @@ func (p *Proxy) watchUsers(cfg *config.Config) {
 	for _, lis := range p.listeners {
 		if name := lis.cfg.Master; lis.readsReplicas && lis.master.role == config.RoleMaster && byName[name] == nil {
 			login := cmp.Or(lis.redisLogin, cfg.Masters()[name])
-			byName[name] = acl.NewWatcher(acl.Options{Nodes: p.nodes, Timeout: p.nodeTimeout, Login: login, Tracker: lis.master.tracker})
+			byName[name] = acl.NewWatcher(acl.Options{Nodes: p.nodes, Timeout: p.nodeTimeout, Login: login, Fallback: p.redisLogin, Tracker: lis.master.tracker})
 		}
 	}
 	for _, lis := range p.listeners {

@@ -180,6 +180,11 @@ func TestUsersAreListedWithClientLogin(t *testing.T) {
 	env.awaitReadsOfNewKeys(a)
 }
 
+func TestUsersAreListedWithTopLevelLogin(t *testing.T) {
+	env := newAccessEnv(t, "session", func(cfg *config.Config) { cfg.Listeners[0].Redis = config.Login{Username: "limited", Password: "pass"} })
+	env.awaitReadsOfNewKeys(env.dialReaderAs("app", "pass"))
+}
+
 func TestLogNamesRightForReplicaReads(t *testing.T) {
 	env := newAccessEnv(t, "session", ownLogins["no ACL LIST"], func(cfg *config.Config) { cfg.Limits.Loops = 1 })
 	var log bytes.Buffer

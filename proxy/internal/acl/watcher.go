@@ -1,6 +1,7 @@
 package acl
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -27,10 +28,11 @@ const (
 
 // Options says which nodes to watch.
 type Options struct {
-	Nodes   node.Servers
-	Timeout time.Duration
-	Login   config.Login // holdfast's own; may be empty
-	Tracker interface {
+	Nodes    node.Servers
+	Timeout  time.Duration
+	Login    config.Login // holdfast's own; may be empty
+	Fallback config.Login // is tried if Login is refused; may be empty
+	Tracker  interface {
 		View() *sentinel.View
 		LastServing() *sentinel.MasterStats
 	}
@@ -216,7 +218,7 @@ func (s *source) publish(users *Users, err error) {
 
 // chooseLogin returns the login that has worked so far, or else one that is worth trying.
 func (w *Watcher) chooseLogin() (login config.Login, ok bool) {
-	for _, login := range []config.Login{*w.login.Load(), w.opts.Login} {
+	for _, login := range []config.Login{*w.login.Load(), w.opts.Login, cmp.Or(w.opts.Fallback, w.opts.Login)} {
 		if !w.wasDenied(login) {
 			return login, true
 		}
