@@ -21,10 +21,11 @@ func (l *loop) runsPortableCode(s *session, table *command.Table, cmd []byte) bo
 		code, known := m.server.Scripts.Body(called)
 		return known && connect.IsPortableCode(table, code)
 	}
-	portable, fetch := m.server.Functions.Check(called, l.now.Time(), s.backend.view.Serving())
+	user := sessionKey(s).user
+	portable, fetch := m.server.Functions.Check(called, user, l.now.Time(), s.backend.view.Serving())
 	if fetch {
 		ctx, spec := s.backend.ctx, l.serverInfoSpec(s)
-		l.proxy.running.Go(func() { connect.FetchFunctions(ctx, spec) })
+		l.proxy.running.Go(func() { connect.FetchFunctions(ctx, spec, user) })
 	}
 	return portable
 }

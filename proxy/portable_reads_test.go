@@ -67,10 +67,10 @@ func TestFunctionsReadUnreplicatedStateOnMaster(t *testing.T) {
 			"#!lua name=lib\nredis.register_function{function_name='f', flags={'no-writes'}, callback=function() "+body+" end}")
 		c.doExpect(integer(1), "WAIT", "1", "0")
 	}
-	for _, loader := range []*client{a, direct} {
+	for i, loader := range []*client{a, a, direct} {
 		load(loader, luaLength)
 		env.awaitReplicaReads(5, func() { a.doExpect(integer(1), "FCALL_RO", "f", "0") })
-		if load(loader, luaDeliveries); loader == direct {
+		if load(loader, luaDeliveries+strings.Repeat(" ", i%2<<21)); loader == direct {
 			eventually(t, "the new code to be noticed", func() bool { return a.do("FCALL_RO", "f", "0") == integer(3) })
 		}
 		for range 50 {

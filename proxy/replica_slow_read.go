@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
@@ -22,16 +23,36 @@ func (b *readBatch) mustStay() bool {
 	if b.session == nil || b.allFast {
 		return false
 	}
-	table, pos := b.session.backend.master.server.Table(), b.session.readPos
+	server, pos := &b.session.backend.master.server, b.session.readPos
 	again := pos.numMoved > 0 && pos.movedFrom != b.replica.addr
 	for cmds := b.unanswered(); len(cmds) > 0; {
 		n := requestSize(cmds)
-		if isScriptCall(cmds[:n]) || !inflight.CostOf(cmds[:n], table).MayLeaveSilentNode(again) {
+		if !costOnReplica(cmds[:n], server).MayLeaveSilentNode(again) {
 			return true
 		}
 		cmds = cmds[n:]
 	}
 	return false
+}
+
+// costOnReplica is like inflight.CostOf, but looks at the code of scripts and functions.
+func costOnReplica(cmd []byte, server *connect.Server) inflight.Cost {
+	var loopFree bool
+	switch name, called := resp.FirstTwo(cmd); command.Lower(name) {
+	case "eval_ro":
+		loopFree = connect.IsLoopFree(string(called))
+	case "evalsha_ro":
+		code, known := server.Scripts.Body(called)
+		loopFree = known && connect.IsLoopFree(code)
+	case "fcall", "fcall_ro":
+		loopFree = server.Functions.IsLoopFree(called)
+	default:
+		return inflight.CostOf(cmd, server.Table())
+	}
+	if loopFree {
+		return inflight.Linear
+	}
+	return inflight.Unbounded
 }
 
 // mayBeBusy reports whether a slow command would explain why r does not answer.

@@ -92,3 +92,31 @@ func TestScriptKilledOnReplicaIsNotRepeated(t *testing.T) {
 	}
 	a.doExpect(ok, "SET", "k", "v")
 }
+
+func TestScriptsWithoutLoopsLeaveSilentReplica(t *testing.T) {
+	env := newReplicaEnv(t, "eventual", redistest.Options{Replicas: 1}, func(cfg *config.Config) {
+		cfg.Limits.Loops, cfg.Hold.MaxWait, cfg.Sentinel.Timeout = 1, config.Duration(2*time.Second), config.Duration(time.Second)
+	})
+	const script = "return redis.call('EXISTS', 'k')"
+	a := env.dial()
+	a.loadScript(script)
+	a.doExpect(bulk("a"), "FUNCTION", "LOAD", "#!lua name=a\nredis.register_function{function_name='read', flags={'no-writes'}, callback=function() "+script+" end}")
+	a.doExpect(bulk("b"), "FUNCTION", "LOAD", "#!lua name=b\nredis.register_function('write', function() for i=1,1 do return redis.call('INCR', 'n') end end)")
+	a.doExpect(integer(1), "WAIT", "1", "0")
+	calls := [][]string{{"EVAL_RO", script, "0"}, {"EVALSHA_RO", shaOf(script), "0"}, {"FCALL_RO", "read", "0"}, {"FCALL", "read", "0"}, {"FCALL", "write", "0"}}
+	var clients []*client
+	for range calls {
+		clients = append(clients, env.dialReplicaReader())
+	}
+	for _, call := range calls[:4] {
+		env.awaitReplicaReads(3, func() { a.doExpect(integer(1), call...) })
+	}
+	must(t, env.cluster.Nodes[1].Freeze())
+	defer func() { _ = env.cluster.Nodes[1].Thaw() }()
+	for i, c := range clients {
+		c.sendCommand(calls[i]...)
+	}
+	for _, c := range clients {
+		c.expect(integer(1))
+	}
+}

@@ -199,6 +199,7 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 			s.pending.Last().Flags |= inflight.BlocksPipeline
 		}
 		s.pending.Last().WriteClass = s.backend.master.server.Table().ClassifyWrite(partial)
+		s.pending.Last().Observe = command.Is(resp.Name(partial), "function")
 		s.in.recordIfBlocking(&r, s.stats.commands)
 		s.recordRouted(&r)
 		if r.Lasts {

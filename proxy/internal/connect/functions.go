@@ -2,6 +2,7 @@ package connect
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -16,12 +17,15 @@ import (
 // value is ready to use, and it is safe for concurrent use.
 type FunctionList struct {
 	mu        sync.Mutex
-	portable  map[string]bool // by lower-case name
-	fetchedAt time.Time       // when the fetch of portable began
+	portable  map[string]function  // by lower-case name
+	refusedAt map[string]time.Time // by user
+	fetchedAt time.Time            // when the fetch of portable began
 	nextFetch time.Time
 	fetching  bool
 	changed   bool // a library was loaded during the fetch
 }
+
+type function struct{ loopFree bool }
 
 const (
 	functionFetchInterval = time.Second
@@ -30,15 +34,23 @@ const (
 )
 
 // Check reports whether a replica may run a function, and whether the caller must now call
-// FetchFunctions. Without a master, the last list applies.
-func (f *FunctionList) Check(name []byte, now time.Time, hasMaster bool) (portable, fetch bool) {
+// FetchFunctions as user. Without a master, the last list applies.
+func (f *FunctionList) Check(name []byte, user string, now time.Time, hasMaster bool) (portable, fetch bool) {
 	lower := command.Lower(name)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if fetch = hasMaster && !f.fetching && !now.Before(f.nextFetch); fetch {
+	if fetch = hasMaster && !f.fetching && !now.Before(f.nextFetch) && now.Sub(f.refusedAt[user]) >= functionRetryInterval; fetch {
 		f.fetching, f.changed = true, false
 	}
-	return f.portable[lower] && (!hasMaster || now.Sub(f.fetchedAt) < maxFunctionListAge), fetch
+	_, portable = f.portable[lower]
+	return portable && (!hasMaster || now.Sub(f.fetchedAt) < maxFunctionListAge), fetch
+}
+
+// IsLoopFree reports whether that is known of the library of a function.
+func (f *FunctionList) IsLoopFree(name []byte) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.portable[command.Lower(name)].loopFree
 }
 
 // LoadsFunctions reports whether cmd can add or replace a library.
@@ -58,27 +70,39 @@ func (f *FunctionList) forget() {
 }
 
 // FetchFunctions fetches the server's FunctionList on a new connection. Like Open, it blocks.
-func FetchFunctions(ctx context.Context, spec Spec) {
+func FetchFunctions(ctx context.Context, spec Spec, user string) {
 	startedAt := time.Now()
 	h := handshake{Spec: spec}
-	var portable map[string]bool
-	interval := functionFetchInterval
+	var portable map[string]function
+	refused := false
 	h.query = func() error {
 		reply, err := h.Do("FUNCTION", "LIST", "WITHCODE")
 		if err == nil {
 			portable = portableFunctions(spec.Server.Table(), reply)
 		} else if ctx.Err() == nil {
-			interval = functionRetryInterval
+			refused = true
 		}
 		return err
 	}
 	if h.open(ctx) == nil {
 		sys.Close(h.result.FD)
 	}
-	f := &spec.Server.Functions
+	spec.Server.Functions.finishFetch(user, startedAt, portable, refused)
+}
+
+func (f *FunctionList) finishFetch(user string, startedAt time.Time, portable map[string]function, refused bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.fetching, f.nextFetch = false, startedAt.Add(interval)
+	f.fetching = false
+	if refused { // another user may have the right
+		if f.refusedAt == nil {
+			f.refusedAt = map[string]time.Time{}
+		}
+		maps.DeleteFunc(f.refusedAt, func(_ string, at time.Time) bool { return startedAt.Sub(at) >= functionRetryInterval })
+		f.refusedAt[user] = startedAt
+		return
+	}
+	f.nextFetch = startedAt.Add(functionFetchInterval)
 	if portable != nil && !f.changed {
 		f.portable, f.fetchedAt = portable, startedAt
 	}
@@ -86,17 +110,22 @@ func FetchFunctions(ctx context.Context, spec Spec) {
 
 // portableFunctions parses the reply to FUNCTION LIST WITHCODE. A function can call any code of its
 // library.
-func portableFunctions(table *command.Table, reply []byte) map[string]bool {
-	portable := map[string]bool{}
+func portableFunctions(table *command.Table, reply []byte) map[string]function {
+	portable := map[string]function{}
 	for library := range resp.Elements(reply) {
 		engine, _ := resp.String(mapValue(library, "engine"))
 		code, _ := resp.String(mapValue(library, "library_code"))
 		if !command.Is(engine, "lua") || len(code) == 0 || !IsPortableCode(table, string(code)) {
 			continue
 		}
-		for function := range resp.Elements(mapValue(library, "functions")) {
-			name, _ := resp.String(mapValue(function, "name"))
-			portable[command.Lower(name)] = true
+		loopFree := IsLoopFree(string(code))
+		for entry := range resp.Elements(mapValue(library, "functions")) {
+			name, _ := resp.String(mapValue(entry, "name"))
+			for flag := range resp.Elements(mapValue(entry, "flags")) {
+				if text, _ := resp.String(flag); string(text) == "no-writes" {
+					portable[command.Lower(name)] = function{loopFree}
+				}
+			}
 		}
 	}
 	return portable

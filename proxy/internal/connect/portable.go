@@ -1,6 +1,7 @@
 package connect
 
 import (
+	"regexp"
 	"strings"
 
 	"holdfast/proxy/command"
@@ -21,11 +22,18 @@ func IsPortableCode(table *command.Table, code string) bool {
 		}
 		code = after
 		before = strings.TrimRight(strings.TrimSuffix(before, "p"), luaSpace)
-		if strings.HasSuffix(before, ".") && !isPortableCall(table, literalFirstArg(after)) {
+		isQuoted := strings.HasSuffix(before, "'") && strings.HasPrefix(after, "'") || strings.HasSuffix(before, `"`) && strings.HasPrefix(after, `"`)
+		if isQuoted || strings.HasSuffix(before, ".") && !isPortableCall(table, literalFirstArg(after)) {
 			return false
 		}
 	}
 }
+
+var loopOrSlowCall = regexp.MustCompile(`\b(for|while|repeat)\b|['"](?i:keys|lcs)['"]`)
+
+// IsLoopFree reports whether portable Lua code has no loop, and calls no command that is slow with
+// ordinary keys.
+func IsLoopFree(code string) bool { return !loopOrSlowCall.MatchString(code) }
 
 const luaSpace = " \t\r\n\v\f"
 

@@ -51,7 +51,7 @@ func (s *Server) ShowsChange(cmd []byte) bool {
 
 // ObserveSuccess marks the server as outdated if the node has accepted a command that shows a change.
 func (s *Server) ObserveSuccess(cmd []byte) {
-	if len(cmd) > 0 && LoadsFunctions(cmd) {
+	if len(cmd) == 0 || LoadsFunctions(cmd) { // a large library is not retained
 		s.Functions.forget()
 	}
 	if len(cmd) == 0 || !s.ShowsChange(cmd) {
