@@ -12,9 +12,10 @@ import (
 // messages. Only the subscribers of a master that a failover replaces stay connected.
 
 // recordLostSubscription remembers the master of a subscriber that is leaving its upstream. Whether a
-// failover follows is known only at its next connection.
+// failover follows is known only at its next connection. A client that has closed its side only finishes
+// its commands there.
 func (l *loop) recordLostSubscription(s *session) {
-	if u := s.upstream; u != nil && s.state.Subscribed() && !l.leavesForFailover(s, u) {
+	if u := s.upstream; u != nil && s.state.Subscribed() && !u.writeShutdown && !l.leavesForFailover(s, u) {
 		s.editExtras().subscribedOn = &snapshot.Master{Node: u.view.Master, Epoch: u.view.Epoch}
 	}
 }
@@ -26,7 +27,8 @@ func (l *loop) leavesForFailover(s *session, u *upstream) bool {
 		return !s.backend.master.tracker.View().Serving() || s.backend.masterChangedWithin(s.listener.maxWait(), l.now)
 	}
 	aborted := u.fenced && s.backend.view.Serving()
-	return aborted || u.kill >= killSent || l.proxy.releaseOnPromotion && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
+	promotionSeenLate := s.backend.view.Serving() && s.backend.view.RunID == u.view.RunID && s.backend.view.Promotion != u.view.Promotion
+	return aborted || u.kill >= killSent || (l.proxy.releaseOnPromotion || promotionSeenLate) && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
 }
 
 // closeIfSameMaster closes a subscriber that has reconnected under v without a failover, and reports

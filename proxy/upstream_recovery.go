@@ -143,15 +143,15 @@ func (l *loop) recoverSession(s *session) closeReason {
 func (l *loop) rebuildPending(s *session) {
 	l.recordUnanswered(s)
 	m, rebuilt := s.backend.master, popOrNew(&l.buffers.pending)
-	node, silent := "", false
+	node, silent, intact := "", false, false
 	if u := s.upstream; u != nil {
-		node, silent = u.view.Master, u.isNodeSilent(l.now)
+		node, silent, intact = u.view.Master, u.isNodeSilent(l.now), u.state < upstreamClosedByNode
 	}
 	result := s.pending.Recover(rebuilt, inflight.Loss{
 		Evidence: inflight.Evidence{
 			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
 			Node: node, Silent: silent,
-			Exhausted: s.wait.retry.failures > maxResendAttempts && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
+			Exhausted: s.wait.retry.failures > maxResendAttempts && !intact && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),
 		NamesClient: func(cmd []byte) bool { return s.extras().lookup.referencedClient(resp.Args(nil, cmd)) != 0 },
