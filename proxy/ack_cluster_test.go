@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -89,6 +90,14 @@ func TestWritesWaitForFullCopyAfterFailover(t *testing.T) {
 		cfg.Listeners[1].Acknowledge = config.AckMaster
 	})
 	write, script := env.dial(), dialTo(t, *env.proxy.listeners[1].boundAddr.Load())
+	awaitReplicasAcked(t, c) // after a diskless sync, a replica gets no writes until its first ACK
+	var publisher sync.WaitGroup
+	t.Cleanup(publisher.Wait)
+	publisher.Go(func() { // puts the other replica ahead of the promoted one, so that it needs a full copy
+		for ; t.Context().Err() == nil; time.Sleep(2 * time.Millisecond) {
+			_, _ = c.Nodes[0].Do(t.Context(), "PUBLISH", "advance the offset", "")
+		}
+	})
 	must(t, c.Failover(t.Context()))
 	for n, after := 1, 0; after < 10; n++ {
 		script.sendCommand("EVAL", "return redis.call('INCR', 's')", "0")
@@ -97,6 +106,9 @@ func TestWritesWaitForFullCopyAfterFailover(t *testing.T) {
 		if env.tracker.View().Master == c.Nodes[1].Addr {
 			after++
 		}
+	}
+	if stats := env.doOnNode(c.Nodes[1], "INFO", "stats").(string); strings.Contains(stats, "sync_full:0") {
+		t.Error("the new master sent no full copy")
 	}
 }
 
