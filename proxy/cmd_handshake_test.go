@@ -29,6 +29,7 @@ func TestNewClientsAreNotifiedDuringOutage(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr, trustIfTLS)
 	env.fenceMaster()
+	env.waitForViewApplied()
 	var clients []*client
 	for _, steps := range handshakes {
 		c := env.dial()
@@ -66,6 +67,7 @@ func TestNewClientsAreNotifiedDuringOutage(t *testing.T) {
 func TestHelloDuringOutageEqualsThatOfRedis(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, trustIfTLS)
 	env.fenceMaster()
+	env.waitForViewApplied()
 	clients, during := map[string]*client{"2": env.dial(), "3": env.dial()}, map[string]string{}
 	for proto, c := range clients {
 		during[proto] = c.do("HELLO", proto)
@@ -92,6 +94,7 @@ func TestNewGoRedisConnectionExtendsTimeout(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr, trustIfTLS)
 	env.fenceMaster()
+	env.waitForViewApplied()
 	r := redis.NewClient(&redis.Options{Addr: env.addr, TLSConfig: defaultClientTLS(), ReadTimeout: 2 * time.Second, MaxRetries: -1, PoolSize: 1})
 	t.Cleanup(func() { r.Close() })
 	answered := make(chan error, 1)
@@ -115,6 +118,7 @@ func TestOutageHelloDoesNotBypassLogin(t *testing.T) {
 	one, two := startRedis(t), startRedis(t)
 	env := newTestEnv(t, one.Addr)
 	env.fenceMaster()
+	env.waitForViewApplied()
 	c := env.dial()
 	c.doExpectPrefix("%", "HELLO", "3")
 	c.sendCommand("GET", "k")
@@ -123,6 +127,7 @@ func TestOutageHelloDoesNotBypassLogin(t *testing.T) {
 	c.expectClosed()
 
 	env.fenceMaster()
+	env.waitForViewApplied()
 	c = env.dial()
 	c.sendCommand("HELLO", "3")
 	eventually(t, "HELLO to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })

@@ -234,6 +234,9 @@ func TestNodesDieWithParentProcess(t *testing.T) {
 	}
 	lines.Scan()
 	childDir := lines.Text()
+	if _, err := os.Stat(childDir); err != nil {
+		t.Fatalf("stat of the child's directory: %v", err)
+	}
 	p.Kill()
 	err = poll(ctx, func() error {
 		for _, pid := range pids {
@@ -246,11 +249,14 @@ func TestNodesDieWithParentProcess(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-	if _, err := os.Stat(childDir); err != nil {
-		t.Fatalf("stat of the child's directory: %v", err)
-	}
-	removeStaleDirs()
-	if _, err := os.Stat(childDir); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("removeStaleDirs did not remove %s: %v", childDir, err)
+	err = poll(ctx, func() error { // another test process may be removing it
+		removeStaleDirs()
+		if _, err := os.Stat(childDir); !errors.Is(err, os.ErrNotExist) {
+			return fmt.Errorf("removeStaleDirs did not remove %s: %v", childDir, err)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
