@@ -81,8 +81,8 @@ func (s *session) cannotBeServed() bool {
 	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
 }
 
-// fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that has
-// sent more than readAhead buffers. Above hold.max_bytes it reads nothing, and the next tick frees space.
+// fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that has a long
+// pipeline behind a blocking command. Above hold.max_bytes it reads nothing, and the next tick frees space.
 func (l *loop) fillBacklog(s *session) {
 	behindBlocking := s.in.stalled && s.mayBeBlocked() && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
 	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !behindBlocking && !s.cannotBeServed() ||

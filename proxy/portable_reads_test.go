@@ -70,7 +70,11 @@ func TestFunctionsReadUnreplicatedStateOnMaster(t *testing.T) {
 	for i, loader := range []*client{a, a, direct} {
 		load(loader, luaLength)
 		env.awaitReplicaReads(5, func() { a.doExpect(integer(1), "FCALL_RO", "f", "0") })
-		if load(loader, luaDeliveries+strings.Repeat(" ", i%2<<21)); loader == direct {
+		body := luaDeliveries
+		if i == 1 {
+			body += strings.Repeat(" ", 2<<20) // too large for holdfast to retain
+		}
+		if load(loader, body); loader == direct {
 			eventually(t, "the new code to be noticed", func() bool { return a.do("FCALL_RO", "f", "0") == integer(3) })
 		}
 		for range 50 {

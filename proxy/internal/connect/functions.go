@@ -46,7 +46,7 @@ func (f *FunctionList) Check(name []byte, user string, now time.Time, hasMaster 
 	return portable && (!hasMaster || now.Sub(f.fetchedAt) < maxFunctionListAge), fetch
 }
 
-// IsLoopFree reports whether that is known of the library of a function.
+// IsLoopFree reports whether a function's library is known to have no loop or slow command.
 func (f *FunctionList) IsLoopFree(name []byte) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
