@@ -117,6 +117,9 @@ func TestRejectedServerCertificateIsExplained(t *testing.T) {
 			if err := env.AwaitLog(t.Context(), want); err != nil {
 				t.Error(err)
 			}
+			if err := env.AwaitLog(t.Context(), fmt.Sprintf(`"address":%q`, env.listeners[0])); err != nil { // the listener may be bound later
+				t.Fatal(err)
+			}
 			env.dial(0).want(want, "GET", "k")
 			if err := env.Stop(); err != nil { // so that doctor does not wait at the listeners
 				t.Fatal(err)
