@@ -45,7 +45,7 @@ install: $(PROGRAM)
 	echo "installed $(DESTDIR)$$prefix/bin/holdfast"
 
 # ARGS="-v -run Reload ./cmd/holdfast" selects tests and prints their times. See CONTRIBUTING.md.
-SUITE = CGO_ENABLED=0 go run -trimpath ./internal/suite/cmd
+SUITE = CGO_ENABLED=0 go run -trimpath ./internal/testkit/suite/cmd
 
 test: redis
 	$(SUITE) $(ARGS)
@@ -55,7 +55,7 @@ test-full: deps
 
 # ARGS="-local-images -run Compose" selects tests and does not try a registry.
 test-containers: container-deps
-	CGO_ENABLED=0 go test -trimpath -tags containers -count 1 -timeout 40m -v ./internal/containers -engine $(ENGINE) $(ARGS)
+	CGO_ENABLED=0 go test -trimpath -tags containers -count 1 -timeout 40m -v ./internal/e2e/containers -engine $(ENGINE) $(ARGS)
 
 check:
 	for target in lint test test-full test-containers; do $(MAKE) --no-print-directory $$target; done
@@ -72,7 +72,7 @@ SIM_PACKAGES := ./internal/sim/... ./proxy ./proxy/internal/sys ./sentinel
 vet:
 	go vet -tags containers ./...
 	go vet -tags sim $(SIM_PACKAGES)
-	go -C internal/clients/go vet .
+	go -C internal/e2e/clients/go vet .
 
 # The data path needs Linux, but the tree must also build on developers' machines.
 cross:
@@ -85,40 +85,40 @@ staticcheck:
 
 # The excluded scripts are older than this check.
 shellcheck:
-	@internal/redistest/install.sh shellcheck:shellcheck
-	shellcheck $(filter-out $(addprefix internal/redistest/,fetch.sh install.sh unpack.sh),$(shell git ls-files '*.sh'))
+	@internal/testkit/redistest/install.sh shellcheck:shellcheck
+	shellcheck $(filter-out $(addprefix internal/testkit/redistest/,fetch.sh install.sh unpack.sh),$(shell git ls-files '*.sh'))
 
 # Copies the alerts into the Helm chart, and tests the chart and the kustomize base.
 manifests: deps
 	cp deploy/alerts.yaml deploy/helm/holdfast/files/
-	CGO_ENABLED=0 go test -trimpath -count=1 ./internal/kubernetes
+	CGO_ENABLED=0 go test -trimpath -count=1 ./internal/e2e/kubernetes
 
 # Generates docs/reference.md from the code.
 reference:
 	go test ./health -run Metrics -rewrite
-	go run ./internal/reference
+	go run ./internal/tools/reference
 
 # redis-server also runs as a Sentinel. An installed Valkey works too.
 redis:
-	@command -v valkey-server >/dev/null || internal/redistest/install.sh redis-server:redis-server
+	@command -v valkey-server >/dev/null || internal/testkit/redistest/install.sh redis-server:redis-server
 
 deps:
-	@internal/redistest/install.sh redis-server:redis-server redis-cli:redis-tools openssl:openssl \
+	@internal/testkit/redistest/install.sh redis-server:redis-server redis-cli:redis-tools openssl:openssl \
 		haproxy:haproxy nutcracker:nutcracker keepalived:keepalived ip:iproute2 tcpdump:tcpdump \
 		zsh:zsh fish:fish mandoc:mandoc chromium:chromium node:nodejs npm:npm cc:gcc \
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
 		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
 		sidekiq:ruby-sidekiq /usr/lib/python3/dist-packages/celery:python3-celery /usr/lib/python3/dist-packages/rq:python3-rq \
 		strace:strace systemd-analyze:systemd
-	if ! internal/redistest/fetch.sh; then
+	if ! internal/testkit/redistest/fetch.sh; then
 		echo "some servers could not be downloaded; tests will use only the available ones"
 		[ "$${CI:-}" != true ]
 	fi
-	if ! internal/redistest/unpack.sh prometheus promtool prometheus; then
+	if ! internal/testkit/redistest/unpack.sh prometheus promtool prometheus; then
 		echo "no Prometheus: alerts and dashboard are not tested"
 		[ "$${CI:-}" != true ]
 	fi
-	if ! internal/redistest/conda.sh helm:kubernetes-helm=4.2.0 kubectl:kubernetes-client=1.34.3 \
+	if ! internal/testkit/redistest/conda.sh helm:kubernetes-helm=4.2.0 kubectl:kubernetes-client=1.34.3 \
 		kube-apiserver:kubernetes-server=1.34.3 etcd:etcd=3.4.16; then
 		echo "no Helm or Kubernetes API server: the chart and the kustomize base are not tested"
 		[ "$${CI:-}" != true ]
@@ -126,26 +126,26 @@ deps:
 
 	[ -x "$(TOOLS)/nfpm" ] || GOBIN="$(TOOLS)" CGO_ENABLED=0 go install -trimpath $(NFPM)
 
-	cd internal/clients/node
+	cd internal/e2e/clients/node
 	if [ package-lock.json -nt node_modules ] && ! npm ci --silent --no-audit --no-fund; then
 		echo "no client libraries for Node.js: they are not tested"
 		[ "$${CI:-}" != true ]
 	fi
 
 container-deps: deps
-	@internal/redistest/install.sh /etc/ssl/certs/ca-certificates.crt:ca-certificates
-	internal/redistest/unpack.sh qemu-user-static qemu-aarch64-static qemu-x86_64-static
+	@internal/testkit/redistest/install.sh /etc/ssl/certs/ca-certificates.crt:ca-certificates
+	internal/testkit/redistest/unpack.sh qemu-user-static qemu-aarch64-static qemu-x86_64-static
 	if [ $(ENGINE) = podman ]; then
-		internal/redistest/install.sh podman:podman crun:crun catatonit:catatonit iptables:iptables \
+		internal/testkit/redistest/install.sh podman:podman crun:crun catatonit:catatonit iptables:iptables \
 			/usr/lib/podman/netavark:netavark /usr/lib/podman/aardvark-dns:aardvark-dns
-		internal/redistest/conda.sh docker-compose:docker-compose=5.5.1
+		internal/testkit/redistest/conda.sh docker-compose:docker-compose=5.5.1
 	fi
 
 # Shows a planned failover and a crash in a temporary cluster. Needs only Redis. After make deps,
 # ARGS="-server valkey-9" selects a newer server, also for chaos and soak. Both binaries are compiled
 # in one command, which is faster.
 demo: redis
-	@$(COMPILE) -o bin/ ./cmd/holdfast ./internal/demo
+	@$(COMPILE) -o bin/ ./cmd/holdfast ./internal/tools/demo
 	bin/demo $(ARGS)
 
 # Runs the simulator with new seeds for a minute. See docs/simulator.md.
@@ -166,11 +166,11 @@ sim-faults:
 
 # Benchmarks, about 25 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
 bench: deps build
-	go run ./internal/bench -holdfast bin/holdfast -json bin/bench.json $(ARGS)
+	go run ./internal/tools/bench -holdfast bin/holdfast -json bin/bench.json $(ARGS)
 
 # Injects failures into real clusters, about 20 minutes. See docs/failover-tests.md.
 chaos: deps build
-	go run ./internal/chaos/cmd -holdfast bin/holdfast -results bin/chaos.jsonl $(ARGS)
+	go run ./internal/tools/chaos/cmd -holdfast bin/holdfast -results bin/chaos.jsonl $(ARGS)
 
 # Clients check every reply while the master changes, for 10 minutes. Values for ARGS:
 #   -duration 1h -clients 200   a longer run
@@ -180,12 +180,12 @@ chaos: deps build
 #   -reads replicas             reads go to replicas
 #   -crashes                    50 crashes with lagging replicas, for each acknowledge (4 minutes)
 soak: deps build
-	go run ./internal/soak/cmd $(ARGS)
+	go run ./internal/tools/soak/cmd $(ARGS)
 
 # Sends the same random commands to one server directly and to another through holdfast, and compares
 # the replies, for 10 minutes. Example: ARGS="-duration 1h -server valkey-9 -mode dedicated".
 compare: deps
-	go run ./internal/compare/cmd $(ARGS)
+	go run ./internal/tools/compare/cmd $(ARGS)
 
 # Minimizing is off: it crashes the worker if coverage differs between runs (golang/go#52569), as it
 # does in tests with several processes.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // The container image has no ip(8). Templates give the same results there as on a machine with it.

@@ -14,7 +14,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 const examplePath = "../config.example.yaml"

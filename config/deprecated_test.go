@@ -12,7 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 func newServerTLS(t *testing.T) (s config.ServerTLS, caFile string) {

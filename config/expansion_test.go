@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 func TestExpansionIsBoundedInBytes(t *testing.T) {

@@ -1,4 +1,4 @@
 package config
 
-// ExpandTemplate is for tests that need internal/redistest, which imports this package.
+// ExpandTemplate is for tests that need internal/testkit/redistest, which imports this package.
 var ExpandTemplate = expandTemplate

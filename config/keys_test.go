@@ -16,7 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 // keysFixture is a Redis client TLS configuration with Keys.Follow running.

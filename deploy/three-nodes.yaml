@@ -7,7 +7,7 @@
 # addresses, eth0, and the password in password_file and in the two .conf files.
 # Redis uses port 6380, because holdfast uses 6379.
 #
-# The tests in internal/guide run this file.
+# The tests in internal/e2e/guide run this file.
 
 sentinel:
   addresses: [10.0.0.11:26379, 10.0.0.12:26379, 10.0.0.13:26379]

@@ -10,7 +10,7 @@
 # addresses, eth0, and the password in password_file and in the two .conf files.
 # Redis uses port 6380, because holdfast uses 6379.
 #
-# The tests in internal/guide run this file, the .conf files and holdfast.service, with
+# The tests in internal/e2e/guide run this file, the .conf files and holdfast.service, with
 # their own addresses and directories and a shorter failover-timeout.
 
 sentinel:

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
-// internal/kubernetes tests the attempts that reach holdfast.
+// internal/e2e/kubernetes tests the attempts that reach holdfast.
 func TestTryAnnouncedFailsUnlessHoldfastReplies(t *testing.T) {
 	node := redistest.New(t, redistest.Options{}).Nodes[0]
 	for announce, want := range map[string]string{"": "no listener has an announce address", node.Addr: "it leads to a Redis node"} {

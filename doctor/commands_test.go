@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/sentinel"
 )
 

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/sentinel"
 )
 

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // deployment is a real Redis and Sentinel cluster with a holdfast configuration for it.

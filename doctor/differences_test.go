@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/node"
 	"holdfast/sentinel"
 )

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 var rewrite = flag.Bool("rewrite", false, "regenerate deploy/alerts.yaml")

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 func TestEvictionByUseWithReplicaReads(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/redistest/oldserver"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/redistest/oldserver"
 	"holdfast/node"
 )
 

@@ -3,7 +3,7 @@ package doctor
 import (
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 func TestRDBOnlyPersistenceIsReported(t *testing.T) {

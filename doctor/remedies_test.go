@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // A command is either known to change nothing, or is built in remedies.go by a function that saves

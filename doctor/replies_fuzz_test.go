@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/replyfuzz"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/replyfuzz"
 	"holdfast/legible"
 	"holdfast/sentinel"
 )

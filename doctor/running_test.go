@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )

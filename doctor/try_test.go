@@ -15,8 +15,8 @@ import (
 	proxyproto "github.com/pires/go-proxyproto"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // deployListeners is deploy with the given listeners. Each is a YAML map, whose master and address

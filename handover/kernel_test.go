@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // usesMicroseconds reports whether the server's TCP timestamps are in microseconds

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // testConn is a TCP connection from a LAN's client to a virtual address that moves between two

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 func TestCertificateFilesAreInMetricsAndStatus(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"

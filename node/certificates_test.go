@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 // tlsServer replies +OK to one command on each connection. Its session tickets stay valid when its

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // testTimeout limits every wait in these tests.

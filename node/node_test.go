@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A real server reports its role, returns one result per command of a transaction, and reports why

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // These tests check on real servers what internal/sim/scenario_ack_replicas_test.go checks in

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // newOwnUserCluster starts a master with a replica, and a user that has the rights for ack requests,

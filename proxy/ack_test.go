@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // withAcknowledge makes the first listener reply to a write only after the given number of replicas

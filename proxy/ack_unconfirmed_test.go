@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestUnconfirmedReplyWithDataIsDelivered checks that such a reply is not replaced by an error,

@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/internal/connect"

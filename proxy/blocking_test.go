@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy/command"
 )
 

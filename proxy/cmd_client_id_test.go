@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // clientIDFromReply returns the client ID in a reply to HELLO or CLIENT ID.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 

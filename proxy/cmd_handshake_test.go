@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"holdfast/config"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 const flushedScript, keptScript = "return 1", "return 2"

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 // Garbage is resident memory too, so the test limits all that is allocated.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // newEnvWithReplica starts a proxy in front of a master with one replica, and waits until the

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // waitForLastEntries waits until a client is blocked on n, and holdfast has the ids for its $.

@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
 )

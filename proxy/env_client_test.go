@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 // client is a raw test connection. It sends bytes unchanged and reads complete RESP frames.

@@ -14,8 +14,8 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 

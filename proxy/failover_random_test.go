@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )

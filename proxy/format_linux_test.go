@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/snapshot"

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // fuzzReplies contains the bytes that a fuzzed node sends, one random chunk for each command.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy/internal/sys"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
 )

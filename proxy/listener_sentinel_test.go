@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy/internal/endpoint"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/redistest/oldserver"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/redistest/oldserver"
 )
 
 // startOldServer starts a node, and returns the address at which it has an old version.

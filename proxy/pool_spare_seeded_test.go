@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/sys"

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // newUnreplicatedStateEnv returns a client that reads from a replica, and one of the master. The

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/sentinel"
 )
 

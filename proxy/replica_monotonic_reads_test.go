@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // monotonicClient reads and increments counters, and detects reads that return less than it has

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestScriptRefusalsAreBounded checks that clients cannot grow the cache by calling many functions

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // largeValueSize is more than the socket buffers between the proxy and a client can take.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // newFrozenReplicaEnv returns a proxy and clients whose next reads go to its only replica, which is

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // TestOlderReplicaServesNoReads checks that a replica is no longer read from once its master is

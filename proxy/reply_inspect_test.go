@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestDemotedMasterRoleIsNotForwarded checks that clients never see the replica role of a demoted

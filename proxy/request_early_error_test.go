@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestErrorReplyBeforeCommandIsComplete covers a command that Redis rejects, closing the

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // awaitSilence waits until count clients have had no reply for long enough to suspect their commands.

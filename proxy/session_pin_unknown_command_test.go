@@ -4,7 +4,7 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestUnknownCommandKeepsItsUpstream uses HIMPORT, whose PREPARE stores field names on the

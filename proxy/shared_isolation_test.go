@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // TestDisconnectDuringLargeReplyDoesNotAffectOthers disconnects a client in the middle of its

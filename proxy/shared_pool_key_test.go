@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // checkSharedPools fails the test if a session uses a shared upstream of another user, database or

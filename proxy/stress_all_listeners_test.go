@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // withAllListenerKinds adds a listener for each way of handling commands and replies.

@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // tlsEverywhere reports whether clients, nodes and Sentinels use TLS unless a test chooses

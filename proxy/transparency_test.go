@@ -16,15 +16,15 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
 // TestTransparency sends the same bytes, split at random, directly to one Redis server and through
 // the proxy to another. The replies must be identical.
 func TestTransparency(t *testing.T) {
-	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/compare covers newer servers
+	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/tools/compare covers newer servers
 	pair := serverPair{t: t, direct: startRedis(t), proxied: startRedis(t)}
 	env := newTestEnv(t, pair.proxied.Addr)
 	pair.env = env

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // After a planned failover, holdfast demotes the old master as soon as all Sentinels agree, and

@@ -9,8 +9,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 )
 
 // If CONFIG REWRITE fails, the node is still demoted, its subscribers are disconnected, and a

@@ -17,8 +17,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // mockNetwork is a fake DNS resolver and dialer for scripted servers. The servers listen on

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 // FuzzMachine feeds arbitrary input sequences to a state machine and checks its invariants against

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // Behind a load balancer or a Kubernetes Service, each connection reaches the next Sentinel. A

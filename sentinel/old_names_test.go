@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
-	"holdfast/internal/redistest/oldserver"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/redistest/oldserver"
 )
 
 func TestOldSentinelListsReplicas(t *testing.T) {

@@ -3,7 +3,7 @@ package sentinel
 import (
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 func TestRemovedMasterIsServedWithoutItsReplicas(t *testing.T) {

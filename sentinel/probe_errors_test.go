@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 // clientTLS returns a client TLS configuration that trusts ca.

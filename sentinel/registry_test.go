@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // watchThroughFirst starts three real Sentinels and a Group that is configured with only the first.

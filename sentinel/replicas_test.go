@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A View lists its master's replicas, with the link state and lag that the master reported within

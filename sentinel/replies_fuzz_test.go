@@ -9,7 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/doctor"
-	"holdfast/internal/replyfuzz"
+	"holdfast/internal/testkit/replyfuzz"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )

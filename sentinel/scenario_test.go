@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/suite"
-	"holdfast/internal/transcript"
+	"holdfast/internal/testkit/suite"
+	"holdfast/internal/testkit/transcript"
 )
 
 // TestScenarios runs testdata/*.txt. Each file scripts what Sentinels and nodes report to one state

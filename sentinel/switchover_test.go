@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // addReplica gives the master a replica, for which all Sentinels report the given fields.

@@ -18,7 +18,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // mockCluster is a scripted master and scripted Sentinels that know each other.

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // In version 3 an address can be added one node at a time, in either order.

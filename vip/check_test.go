@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // Check reports problems and changes nothing, not even the addresses of a running master.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/lan"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/lan"
+	"holdfast/internal/testkit/redistest"
 )
 
 // testEnv is a LAN of routers in which the first node starts as master.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // These tests change the addresses or their interface from outside.

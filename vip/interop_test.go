@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/lan"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/lan"
+	"holdfast/internal/testkit/redistest"
 )
 
 // The node with the higher priority becomes master, gives up the address when it stops, and takes

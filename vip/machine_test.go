@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 // The timers of RFC 3768 6.1 and RFC 9568 6.1.

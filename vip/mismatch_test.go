@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/lan"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A mismatch between two configurations leads to two masters, so holdfast must report what differs.

@@ -25,7 +25,7 @@ import (
 	"go.uber.org/goleak"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // nodeOptions configures a test node. Each node is this test binary in its own process, so that it

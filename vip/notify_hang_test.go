@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // A hung notify command delays nothing: the master keeps advertising while it runs, and gives up

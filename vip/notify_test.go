@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A command that hangs is killed together with its children. Of the states entered meanwhile, only

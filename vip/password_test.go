@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 func TestPasswordFileIsReloaded(t *testing.T) {

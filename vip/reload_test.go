@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // A new process that replaces a master is master immediately: other nodes notice nothing, and the

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/transcript"
+	"holdfast/internal/testkit/transcript"
 )
 
 // TestScenarios runs testdata/*.txt. A scenario lists the inputs of one machine, with the resulting

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 // newTestLink returns a link on the interface of a node.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/lan"
+	"holdfast/internal/testkit/lan"
 )
 
 var (

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/rig"
 )
 
 var screenshotDir = flag.String("pictures", "", "save screenshots of the status page in `directory`")

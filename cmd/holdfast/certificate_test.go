@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // certEnv is a cluster and a holdfast that presents a client certificate for the user "holdfast" to

@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"holdfast/config"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // shellCompleters has a function for each shell that returns its completions for a command line.

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // A container stops when its first process exits. That process must stay alive, forward signals and

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/lan"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/lan"
+	"holdfast/internal/testkit/rig"
 )
 
 // runOn runs a holdfast command line on host.

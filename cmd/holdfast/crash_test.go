@@ -7,8 +7,8 @@ import (
 
 	"holdfast/doctor"
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 )
 
 // In these tests down-after-milliseconds exceeds all timeouts, so only a request ends an outage.

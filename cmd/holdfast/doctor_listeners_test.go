@@ -13,7 +13,7 @@ import (
 	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/doctor"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // The listener has port 0, and only the running holdfast has the endpoint. doctor runs as a process,

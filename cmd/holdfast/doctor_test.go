@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/doctor"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A setting that would make the next failover fail is reported in advance by the running process,

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 	"holdfast/proxy"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // A listener with role: replica is not ready while its only replica is empty, even if no client is

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 )
 
 func TestEnvVarsInConfigFileAreExpanded(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 
 	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/handover"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // successorSteps are the steps at which a faulty successor can exit or hang. At "go" it has

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 const maxClientsReply = "-ERR max number of clients reached\r\n"

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // startAndKillMaster starts holdfast with one listener per element of settings and connects a

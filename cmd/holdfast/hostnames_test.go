@@ -20,10 +20,10 @@ import (
 
 	"holdfast/config"
 	"holdfast/health"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 	"holdfast/sentinel"
 )
 

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // TestMakeInstallProducesWorkingInstallation checks that the files are installed under DESTDIR and refer only to PREFIX, and that

@@ -12,9 +12,9 @@ import (
 
 	"holdfast/doctor"
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 // restartEnv is a holdfast in front of a master whose restarts Sentinel does not notice.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 )
 
 // A master lists a replica as online while it still loads its full copy.

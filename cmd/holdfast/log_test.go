@@ -12,7 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/health"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // The test never reads stderr, and fills the log by sending SIGHUP repeatedly during a drain.

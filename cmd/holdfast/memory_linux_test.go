@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy"
 )
 

@@ -15,9 +15,9 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // privateRoot is a mount namespace in which changes to the system's directories are temporary.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 // mountedSecret is a password file as Kubernetes mounts it: a symlink through a directory symlink

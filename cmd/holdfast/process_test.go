@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 // process is a holdfast that runs as a child process, in front of a real cluster.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"holdfast/health"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // startWithListener starts a holdfast whose listener has the given keys instead of the master key,

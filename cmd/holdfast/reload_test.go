@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"holdfast/health"
-	"holdfast/internal/pki"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/redistest"
 )
 
 // editConfig changes the configuration file.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // startWithoutVerifyTimeout starts a holdfast whose reloads fail if the successor waits for a master

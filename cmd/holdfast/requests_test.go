@@ -13,7 +13,7 @@ import (
 	"holdfast/cmd/holdfast/internal/control"
 	"holdfast/config"
 	"holdfast/health"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy"
 )
 

@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 )
 
 // passwordMarker is the prefix of every password in these tests. As a prefix, it is still visible

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
 )
 
 // dialAt connects to another of the process's addresses, or to one in front of it.

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/rig"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // At shutdown, the Sentinel that leads the failover may stop right after the hook.

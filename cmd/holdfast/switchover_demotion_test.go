@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 )
 
 // fullCopies returns the number of full copies that all nodes have sent.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 )
 
 // switchoverEnv is a cluster, a holdfast in front of it, and the initial master.

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 // exchange sends inline commands together, and compares their replies with want.

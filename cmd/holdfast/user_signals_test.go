@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // SIGUSR2 reloads and SIGUSR1 is ignored, whichever process gets them: the first one while it

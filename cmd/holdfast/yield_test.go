@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"holdfast/health"
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 func TestYieldWithoutVIPPrintsOneError(t *testing.T) {

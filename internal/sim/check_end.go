@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
 )
 

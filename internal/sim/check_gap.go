@@ -5,9 +5,9 @@ package sim
 import (
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/seeds"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 // chooseSubscribers turns a few seeds into a test of the subscribers of role: replica.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 // newestWrites has the newest acknowledged write to each key, by database and key.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 // checkReply checks that a reply belongs to its command. A reply with data must be what a node

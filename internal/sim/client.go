@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 // client is one connection of an application. It checks every reply.

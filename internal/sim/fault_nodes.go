@@ -7,9 +7,9 @@ import (
 	"strconv"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 // nodeFault records a fault of n that lasts for d, and then calls undo. n.endFault ends it earlier.

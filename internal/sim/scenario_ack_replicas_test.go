@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/testkit/respclient"
 )
 
 func withThreeNodes(s *settings)       { s.nodes = 3 }

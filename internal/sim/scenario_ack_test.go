@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/testkit/respclient"
 )
 
 // freezeReplica freezes the second node.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 func withLogins(s *settings) { s.logins = true }

@@ -11,7 +11,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/durations"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
 )
 

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"holdfast/internal/sim/seeds"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/suite"
 )
 
 // minCounts is what the fixed seeds must contain.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 const (

@@ -9,10 +9,10 @@ import (
 	"strconv"
 	"time"
 
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 )
 
 const (

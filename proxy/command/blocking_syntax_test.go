@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/resp"
 )
 

@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
 )
 
 func TestFormatOfStateMatchesGoldenFile(t *testing.T) {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 )
 
 // tableWithFields returns a table whose rows have 6 fields as up to Redis 5, 7 as in Redis 6, or 10.

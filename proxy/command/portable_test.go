@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
+	"holdfast/internal/testkit/redistest"
 )
 
 // masterReads lists the read-only commands that stay on the master, by what is not replicated.

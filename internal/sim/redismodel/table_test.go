@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
-	"holdfast/internal/suite"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/suite"
 	proxycommand "holdfast/proxy/command"
 	"holdfast/resp"
 )

@@ -11,8 +11,8 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/internal/respclient"
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/sentinel"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/replyfuzz"
+	"holdfast/internal/testkit/replyfuzz"
 	"holdfast/proxy/command"
 	"holdfast/sentinel"
 )

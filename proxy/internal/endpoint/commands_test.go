@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/redistest"
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy/command"
 )
 

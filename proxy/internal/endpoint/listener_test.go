@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy/internal/proxyheader"
 	"holdfast/resp"
 )

@@ -13,7 +13,7 @@ import (
 
 	"go.uber.org/goleak"
 
-	"holdfast/internal/respclient"
+	"holdfast/internal/testkit/respclient"
 )
 
 const testTimeout = 20 * time.Second

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
 	"holdfast/proxy/command"
 )
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 )

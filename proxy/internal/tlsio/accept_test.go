@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 )
 
 func must(t *testing.T, err error) {

@@ -17,7 +17,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"holdfast/handover"
-	"holdfast/internal/pki"
-	"holdfast/internal/upgrade"
+	"holdfast/internal/e2e/upgrade"
+	"holdfast/internal/testkit/pki"
 	"holdfast/proxy"
 )
 

@@ -30,7 +30,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
-	"holdfast/internal/pki"
+	"holdfast/internal/testkit/pki"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"

@@ -1,0 +1,160 @@
+package clients
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/rig"
+)
+
+// applicationListeners are the listener settings that docs/compatibility.md recommends. Programs
+// find each listener's address in the environment variable of that name.
+var applicationListeners = map[string]string{
+	"ACKNOWLEDGE": "acknowledge: 1, acknowledge_timeout: 10s",
+	"CLOSE":       "on_failure: close",
+}
+
+var applications = []applicationSpec{
+	{name: "Sidekiq", backlog: 8, systemInstalled: true, program: "ruby sidekiq_app.rb", workers: []string{"sidekiq -c 2 -r ./sidekiq_app.rb"}},
+	{name: "Celery", backlog: 40, systemInstalled: true, program: "{python} celery_app.py", workers: []string{"{python} -m celery -A celery_app worker -c 2"}},
+	{name: "rq", backlog: 20, systemInstalled: true, program: "{python} rq_app.py", workers: []string{"{python} rq_app.py worker", "{python} rq_app.py worker"}},
+	{name: "BullMQ", backlog: 8, program: "node ../node/bullmq.js"},
+	{name: "asynq", backlog: 8, program: "{go} asynq {host} {port}"},
+	{name: "redsync", program: "{go} redsync {host} {port}"},
+	{name: "go-redis", program: "{go} go-redis-pool {host} {port}"},
+	{name: "redis-py", systemInstalled: true, program: "{python} pool.py"},
+}
+
+// TestApplicationsSurviveSwitchoverReloadAndCrash runs all applications at once, with the settings
+// of docs/compatibility.md, on replicas that lag.
+func TestApplicationsSurviveSwitchoverReloadAndCrash(t *testing.T) {
+	requireApplications(t)
+	goProgram := buildGo(t)
+	// The lags differ, so that one replica still lacks a write when the other has confirmed it.
+	lags := []time.Duration{2 * time.Millisecond, 4 * time.Millisecond, 12 * time.Millisecond}
+	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 3 * time.Second, Lags: lags})
+	h, addrs := startApplicationListeners(t, c)
+	var apps []*application
+	for _, spec := range applications {
+		apps = append(apps, startApplication(t, spec, goProgram, addrs))
+	}
+	// step runs an event and waits until each application has made progress after it.
+	step := func(name string, event func() error) {
+		t.Helper()
+		start := time.Now()
+		if err := event(); err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		master, err := c.Master(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		reads := replicaReads(t, c, master)
+		for _, a := range apps {
+			a.markProgress()
+		}
+		for _, a := range apps {
+			a.awaitProgress("after the " + name)
+		}
+		eventually(t, func() (bool, string) {
+			return replicaReads(t, c, master) > reads, "no replica has answered a GET after the " + name
+		})
+		t.Logf("%s and progress: %v; replicas answered %d reads", name, time.Since(start).Round(time.Millisecond), replicaReads(t, c, master)-reads)
+	}
+
+	step("start", func() error { return nil })
+	step("switchover", func() error {
+		old, err := c.Master(t.Context())
+		if err != nil {
+			return err
+		}
+		out, err := h.RunCommand(t.Context(), "switchover", "mymaster")
+		t.Log(out)
+		if err == nil {
+			_, err = c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
+		}
+		return err
+	})
+	step("reload", func() error {
+		_, err := h.RunCommand(t.Context(), "reload")
+		return err
+	})
+	for _, a := range apps {
+		a.expectNoErrors()
+		// So far, workers mostly waited for jobs. With a backlog they are busy during the crash, and
+		// the newest jobs are still in Redis.
+		a.fillBacklog()
+	}
+	step("backlog", func() error { return c.AwaitReady(t.Context()) })
+	step("crash", func() error { return crashMaster(t, c) })
+	for _, a := range apps {
+		a.stopProducing()
+	}
+	for _, a := range apps {
+		a.finish()
+	}
+}
+
+// crashMaster makes the master's last writes miss the replicas, and its last commands go
+// unanswered. It returns when there is a new master.
+//
+// The pause after the cut keeps out the one loss that docs/compatibility.md admits: a job whose pop
+// is replicated, but which its worker has not got, or in Celery has not started, when the master dies.
+func crashMaster(t *testing.T, c *redistest.Cluster) error {
+	old, err := c.Master(t.Context())
+	if err != nil {
+		return err
+	}
+	old.CutReplication()
+	time.Sleep(time.Second)
+	if err := old.Freeze(); err != nil {
+		return err
+	}
+	time.Sleep(300 * time.Millisecond)
+	old.Kill()
+	_, err = c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
+	return err
+}
+
+// startApplicationListeners starts holdfast and returns the addresses of applicationListeners.
+func startApplicationListeners(t *testing.T, c *redistest.Cluster) (*rig.Holdfast, map[string]string) {
+	t.Helper()
+	text := fmt.Sprintf("sentinel: {addresses: [%s], address_map: %s}\nlisteners:\n", strings.Join(c.SentinelAddrs(), ", "), c.AddressMap())
+	slowest := c.Nodes[len(c.Nodes)-1] // the worst case for reads
+	addrs := map[string]string{}
+	for name, settings := range applicationListeners {
+		var addr string
+		if err := rig.FreeAddrs(nil, &addr); err != nil {
+			t.Fatal(err)
+		}
+		addrs[name] = addr
+		text += fmt.Sprintf("  - {address: %q, master: mymaster, reads: replicas, prefer: [%q], %s}\n", addr, slowest.Addr, settings)
+	}
+	h := rig.New(t, rig.Options{Config: text})
+	if err := h.AwaitReady(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	return h, addrs
+}
+
+// replicaReads returns the number of GET commands that the live nodes other than master have run.
+func replicaReads(t *testing.T, c *redistest.Cluster, master *redistest.Node) (sum int) {
+	t.Helper()
+	for _, n := range c.Nodes {
+		if n == master || !n.Alive() {
+			continue
+		}
+		// A failover closes the connections to replicas.
+		eventually(t, func() (bool, string) {
+			info, err := n.Info(t.Context(), "commandstats")
+			var calls int
+			fmt.Sscanf(info["cmdstat_get"], "calls=%d", &calls) // missing before the first call
+			sum += calls
+			return err == nil, fmt.Sprint(err)
+		})
+	}
+	return sum
+}
