@@ -12,9 +12,6 @@ import (
 	"holdfast/internal/testkit/suite"
 )
 
-// minCounts is what the fixed seeds must contain.
-var minCounts = map[string]int{"failovers": 1000, countStrongReads: 500, countConfirmedReads: 1000, countCrashes: 15, countDroppedWrites: 5}
-
 func thisSimulator(t *testing.T) seeds.Simulator {
 	binary, err := os.Executable()
 	if err != nil {
@@ -42,9 +39,7 @@ func TestSeeds(t *testing.T) {
 	if err := totals.Err(); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range minCounts {
-		if n := totals.Counts[name]; n < want {
-			t.Errorf("the fixed seeds contain %d %s, want at least %d", n, name, want)
-		}
+	if err := totals.CheckFloors(); err != nil {
+		t.Error(err)
 	}
 }

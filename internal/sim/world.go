@@ -240,15 +240,3 @@ func (w *world) watch() {
 
 // count adds one to a total of the result.
 func (w *world) count(name string) { w.result.Counts[name]++ }
-
-// maxViolations keeps one fault from flooding the result.
-const maxViolations = 10
-
-// violate reports a violation of the named check.
-func (w *world) violate(check, format string, args ...any) {
-	v := Violation{At: w.net.Now(), Check: check, Text: fmt.Sprintf(format, args...)}
-	if len(w.result.Violations) < maxViolations {
-		w.result.Violations = append(w.result.Violations, v)
-		w.net.Logf("check", "VIOLATION %s: %s", check, v.Text)
-	}
-}

@@ -25,7 +25,7 @@ type Options struct {
 // Check runs seeds until the first violation, and explains the first failure to out. It
 // goes on after a few crashes and hangs, because a check in a later seed often shows their cause.
 func (s Simulator) Check(ctx context.Context, seeds iter.Seq[uint64], o Options, out io.Writer) *Totals {
-	totals := &Totals{Counts: map[string]int{}}
+	totals := &Totals{}
 	for r := range s.Results(ctx, seeds, o.Hashes) {
 		totals.add(r)
 		if o.Hashes {

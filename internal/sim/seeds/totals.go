@@ -6,25 +6,23 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast/internal/sim/rules"
 )
 
 // Totals is the sum of results.
 type Totals struct {
-	Seeds  int
-	Last   uint64 // the last seed
-	Counts map[string]int
+	rules.Tally
+	Last uint64 // the last seed
 
 	cpu    time.Duration
 	failed []Result
 }
 
 func (t *Totals) add(r Result) {
-	t.Seeds++
+	t.Add(r.Seed, r.Counts)
 	t.Last = r.Seed
 	t.cpu += r.CPU
-	for name, n := range r.Counts {
-		t.Counts[name] += n
-	}
 	if v := r.Failure(); v != nil {
 		t.failed = append(t.failed, Result{Seed: r.Seed, Violations: []Violation{*v}})
 	}
@@ -34,7 +32,7 @@ func (t *Totals) String() string {
 	failovers := t.Counts["failovers"]
 	text := fmt.Sprintf("%d seeds, %d failed, %d failovers, %.1f CPU seconds, %.0f failovers per CPU second\n",
 		t.Seeds, len(t.failed), failovers, t.cpu.Seconds(), float64(failovers)/max(t.cpu, time.Microsecond).Seconds())
-	return text + formatCounts(t.Counts)
+	return text + formatCounts(t.Counts) + t.Report()
 }
 
 func formatCounts(counts map[string]int) string {
@@ -43,16 +41,18 @@ func formatCounts(counts map[string]int) string {
 	}
 	var items []string
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		items = append(items, fmt.Sprintf("%s %d", name, counts[name]))
+		if !rules.HasCeiling(name) {
+			items = append(items, fmt.Sprintf("%s %d", name, counts[name]))
+		}
 	}
 	return "counts: " + strings.Join(items, ", ") + "\n"
 }
 
-// Err lists the failed seeds by the check of their first violation. It is nil if none failed.
+// Err lists the failed seeds by the check of their first violation. If none failed, it checks the ceilings.
 func (t *Totals) Err() error {
 	const withText, listed = 3, 50
 	if len(t.failed) == 0 {
-		return nil
+		return t.CheckCeilings()
 	}
 	byCheck := map[string][]Result{}
 	for _, r := range t.failed {

@@ -1,0 +1,15 @@
+package rules
+
+// Floors keeps the checks from judging less, and the seeds from missing rare events.
+var Floors = []Floor{
+	// Loss, reads and routing.
+	{"strong replica reads checked for linearizability", 500, ""},
+	{"confirmed replica reads checked for linearizability", 1000, ""},
+	{"failovers after a crash checked for linearizability", 15, ""},
+	{"unconfirmed writes lost in linearizable histories", 5, ""},
+
+	// Events and deployments.
+	{"failovers", 1000, ""},
+
+	// Errors, waits and closes.
+}
