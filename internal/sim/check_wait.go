@@ -104,3 +104,5 @@ func (run *execution) timeout() time.Duration {
 	seconds, _ := strconv.ParseFloat(run.Args[len(run.Args)-1], 64)
 	return time.Duration(seconds * float64(time.Second))
 }
+
+type waitTimes struct{}

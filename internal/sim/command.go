@@ -52,6 +52,7 @@ type connState struct {
 
 // command is one command of a client, and what has become of it.
 type command struct {
+	commandHistory
 	id       int
 	client   *client
 	kind     kind

@@ -21,6 +21,7 @@ import (
 
 // holdfast is a machine that runs holdfast.
 type holdfast struct {
+	holdfastHistory
 	host      *simnet.Host
 	current   *process   // accepts the clients
 	processes []*process // all that have not exited; a killed one stays until the next starts
@@ -54,6 +55,7 @@ type process struct {
 	switchover *switchover              // in progress, or nil
 	sentAt     map[string]time.Duration // by server and request; see noteRequest
 
+	views     []*sentinel.View // all that it has published
 	startedAt time.Duration
 	serving   bool
 	changedAt time.Duration // when the View last changed
@@ -101,10 +103,14 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	w.liveProcesses++
 	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
 	p.sim = h.host.NewProcess(p.name)
-	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.onLoopWrite(p, s, b) }
+	p.sim.OnWrite = func(s *simnet.Socket, b []byte) {
+		w.recordRequests(p, s, b)
+		w.onLoopWrite(p, s, b)
+	}
 	p.sentAt, p.served = map[string]time.Duration{}, map[nodeTerm]bool{}
 	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) { w.onConnWrite(p, s, string(b)) }
 	p.sim.OnWatch = func(s *simnet.Socket) {
+		w.recordSocket(p, s)
 		if p.serving && p.connectedAt < p.changedAt && s.RemoteAddr().String() == p.view().Master {
 			p.connectedAt = w.net.Now()
 		}
@@ -158,7 +164,7 @@ func (p *process) startTracker() {
 		for p.ctx.Err() == nil {
 			v := p.view()
 			p.observe(func() {
-				p.serving, p.changedAt = v.Serving(), p.w.net.Now()
+				p.serving, p.changedAt, p.views = v.Serving(), p.w.net.Now(), append(p.views, v)
 				if n := p.w.nodeAt(v.Master); p.serving && v.RunID == n.RunID() {
 					p.served[nodeTerm{n, n.term}] = true
 				}

@@ -63,6 +63,7 @@ type world struct {
 // node is a Redis node with what the checks know about it.
 type node struct {
 	*redismodel.Node
+	nodeHistory
 	term            int // how often it has been promoted or restarted
 	restartedInTerm int // the term that its last restart began
 	killedAt        time.Duration
@@ -98,6 +99,7 @@ func newWorld(n *simnet.Net, s settings) *world {
 		w.violate("progress", "holdfast does not serve a healthy cluster")
 	}
 	w.watch()
+	w.sample()
 	return w
 }
 

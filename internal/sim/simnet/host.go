@@ -16,11 +16,13 @@ type Host struct {
 	listeners map[uint16]func(*Socket)
 	shared    map[uint16]*listeningSocket
 	lastPort  uint16
+
+	delayedUntil, lastBreak map[*Host]time.Duration
 }
 
 // AddHost adds a machine.
 func (n *Net) AddHost(name, ip string) *Host {
-	h := &Host{Name: name, IP: netip.MustParseAddr(ip), Net: n,
+	h := &Host{Name: name, IP: netip.MustParseAddr(ip), Net: n, delayedUntil: map[*Host]time.Duration{}, lastBreak: map[*Host]time.Duration{},
 		listeners: map[uint16]func(*Socket){}, shared: map[uint16]*listeningSocket{}, lastPort: 32767}
 	n.hosts[ip] = h
 	return h
@@ -60,6 +62,7 @@ func (h *Host) Connect(address string, done func(*Socket, error)) (cancel func()
 		switch {
 		case target == nil || !h.Reaches(target):
 			timer = n.After(retryAfter, attempt)
+			h.recordDelay(target, retryAfter)
 			retryAfter *= 2
 		case target.listeners[to.Port()] == nil:
 			done(nil, syscall.ECONNREFUSED)

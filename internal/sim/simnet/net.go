@@ -71,6 +71,9 @@ func Run(t *testing.T, opts Options, body func(*Net)) {
 // Now returns the simulated time since the start.
 func (n *Net) Now() time.Duration { return time.Since(n.start) }
 
+// TimeOf converts t to the simulated time since the start.
+func (n *Net) TimeOf(t time.Time) time.Duration { return t.Sub(n.start) }
+
 // Rand returns a generator that depends only on the seed and name. With one for each actor, a
 // change in one actor does not shift the choices of the others.
 func (n *Net) Rand(name string) *Rand { return NewRand(n.opts.Seed, name) }

@@ -150,6 +150,7 @@ func (p *Poller) maybeStall() {
 	case p.stall.expires > p.net.Now() && p.stall.calls == 0:
 		p.stall.expires = 0
 		p.net.Logf(p.process.Host.Name, "a loop is descheduled for %v", p.stall.length)
+		p.process.loopsUntil = p.net.Now() + p.stall.length
 		p.sleep(p.stall.length)
 	case p.stall.expires > p.net.Now():
 		p.stall.calls--

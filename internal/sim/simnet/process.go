@@ -25,6 +25,7 @@ type Process struct {
 	rand         *Rand
 	pollers      []*Poller
 	readersUntil time.Duration
+	loopsUntil   time.Duration
 }
 
 // NewProcess returns a process. The name selects its random delays.

@@ -24,6 +24,8 @@ type Socket struct {
 	// OnReady is called when data, EOF or an error has arrived, or when there is room again after a
 	// short write. Like edge-triggered epoll, it is not repeated for data that is left unread.
 	OnReady func()
+	// OnReceive, if set, is called with the bytes that arrive. It is for checks.
+	OnReceive func([]byte)
 
 	net    *Net
 	host   *Host
@@ -52,6 +54,8 @@ type Socket struct {
 
 	resetOnClose bool
 	userTimeout  time.Duration
+
+	closedAt, brokeAt time.Duration
 }
 
 func (n *Net) newSocket(h *Host, port uint16, r *Rand) *Socket {
@@ -137,7 +141,8 @@ func (s *Socket) Close() {
 	if s.closed {
 		return
 	}
-	s.closed, s.OnReady = true, nil
+	s.closed, s.closedAt, s.OnReady = true, s.net.Now(), nil
+	s.peer.recordBreak()
 	if len(s.in) > 0 || s.resetOnClose {
 		s.sendReset()
 	}
@@ -247,6 +252,9 @@ func (s *Socket) transmit() {
 		n = 1 + s.rand.IntN(n-1)
 	}
 	p.in, s.progressAt = append(p.in, s.out[:n]...), s.net.Now()
+	if n > 0 && p.OnReceive != nil && !p.closed {
+		p.OnReceive(s.out[:n])
+	}
 	s.out = s.out[:copy(s.out, s.out[n:])]
 	switch {
 	case len(s.out) > 0 && (s.window() > 0 || !s.resetting):
@@ -255,7 +263,9 @@ func (s *Socket) transmit() {
 		p.fail(syscall.ECONNRESET)
 		return
 	case s.shutdown:
-		s.finSent, p.eof = true, true
+		if s.finSent, p.eof = true, true; s.closed {
+			p.recordBreak()
+		}
 	}
 	s.send()
 	p.ready()
@@ -283,6 +293,9 @@ func (s *Socket) retransmit() {
 	case wait <= 0 || s.retransmits > maxRetransmits:
 		s.timeOut()
 	default:
+		if !s.closed && !s.peer.closed {
+			s.host.recordDelay(s.peer.host, wait)
+		}
 		s.net.After(wait, s.transmit)
 	}
 }
@@ -304,5 +317,6 @@ func (s *Socket) fail(err syscall.Errno) {
 		err = syscall.EPIPE
 	}
 	s.broken, s.err = true, err
+	s.recordBreak()
 	s.ready()
 }

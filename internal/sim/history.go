@@ -1,0 +1,175 @@
+//go:build sim
+
+package sim
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/respclient"
+)
+
+// The history of a command is taken from the bytes between holdfast and the nodes, so it does not
+// depend on what holdfast believes.
+
+// upstream is a connection from one of holdfast's loops to a node.
+type upstream struct {
+	*simnet.Socket // holdfast's end
+	node           *node
+	term           int
+	openedAt       time.Duration
+	user           *client // whose token it has carried last
+	control        bool    // it asks for confirmations
+
+	requests, replies frameStream
+	unanswered        []*attempt
+	partial           *attempt // is being written
+}
+
+// attempt is one transmission of a command to a node.
+type attempt struct {
+	*upstream
+	by         *process
+	at         time.Duration // of its first byte
+	completeAt time.Duration // of its last byte, or never
+	repliedAt  time.Duration // when the whole reply had reached holdfast's socket, or never
+	refusal    string        // the reply, if it is an error
+	owners     int           // how many commands it may belong to; can exceed 1 without a token
+}
+
+// commandHistory is what has happened to a command inside holdfast.
+type commandHistory struct {
+	attempts []*attempt
+	previous *command // of its client, if that was unanswered when this one was issued
+	failure  string   // its reply, if that is an error and not the command's own result
+	waits    waitTimes
+}
+
+// holdfastHistory has the connections of all processes of a holdfast.
+type holdfastHistory struct {
+	upstreams []*upstream
+	bySocket  map[*simnet.Socket]*upstream
+	clients   []*client // that are checked and may still be connected
+}
+
+type frameStream struct {
+	rest   []byte
+	framer respclient.Framer
+}
+
+// write calls found for each frame that b completes. Scenarios may send invalid frames, which end it.
+func (s *frameStream) write(b []byte, found func(frame string)) {
+	s.rest = append(s.rest, b...)
+	for {
+		frame, ok, _ := s.framer.Cut(&s.rest)
+		if !ok {
+			return
+		}
+		found(frame)
+	}
+}
+
+// recordSocket records that a loop of p has taken over a socket.
+func (w *world) recordSocket(p *process, s *simnet.Socket) {
+	h, addr := p.owner, s.RemoteAddr().String()
+	if c := w.clients[addr]; c != nil {
+		c.process = p
+	}
+	if n := w.nodeAt(addr); n != nil && h.bySocket[s] == nil {
+		if h.bySocket == nil {
+			h.bySocket = map[*simnet.Socket]*upstream{}
+		}
+		u := &upstream{Socket: s, node: n, term: n.term, openedAt: w.net.Now()}
+		h.bySocket[s], h.upstreams = u, append(h.upstreams, u)
+		s.OnReceive = func(b []byte) { w.recordReplies(u, b) }
+	}
+}
+
+// tokenRange is how far from the start of a command its token may be.
+const tokenRange = 400
+
+// recordRequests records what a loop of p has written to a socket.
+func (w *world) recordRequests(p *process, s *simnet.Socket, b []byte) {
+	u := p.owner.bySocket[s]
+	if u == nil {
+		return
+	}
+	record := func(start string) *attempt {
+		if u.partial == nil {
+			u.partial = &attempt{upstream: u, by: p, at: w.net.Now(), completeAt: never, repliedAt: never}
+			u.unanswered = append(u.unanswered, u.partial)
+		}
+		if i := strings.IndexByte(start, '#'); i >= 0 && u.partial.owners == 0 {
+			if cmd := w.commandOf(start[i:]); cmd != nil {
+				cmd.attempts, u.partial.owners, u.user = append(cmd.attempts, u.partial), 1, cmd.client
+			}
+		}
+		return u.partial
+	}
+	u.requests.write(b, func(frame string) {
+		a := record(frame)
+		if a.completeAt, u.partial = w.net.Now(), nil; a.owners == 0 && len(p.owner.clients) > 0 {
+			a.matchByText(frame)
+		}
+	})
+	if rest := u.requests.rest; len(rest) > 0 {
+		record(string(rest[:min(len(rest), tokenRange)]))
+	}
+}
+
+// matchByText adds an attempt without a token to each unanswered command that it may belong to.
+func (a *attempt) matchByText(frame string) {
+	words := respclient.Decode(frame).Elems
+	if len(words) == 0 {
+		return
+	}
+	name := words[0].Text
+	if a.control = a.control || name == "ROLE"; a.control {
+		return
+	}
+	rewritten := name == "SCAN" || name == "HELLO" || name == "AUTH" || name == "WAIT"
+	for _, c := range a.by.owner.clients {
+		for _, cmd := range c.pending {
+			if cmd.args[0] == name && (rewritten || slices.EqualFunc(cmd.args, words, func(arg string, word respclient.Reply) bool { return arg == word.Text })) ||
+				name == "DISCARD" && cmd.kind == kindExec {
+				cmd.attempts = append(cmd.attempts, a)
+				a.owners++
+			}
+		}
+	}
+}
+
+func (w *world) recordReplies(u *upstream, b []byte) {
+	u.replies.write(b, func(frame string) {
+		if len(u.unanswered) == 0 || strings.HasPrefix(frame[1:], "3\r\n$7\r\nmessage\r\n") {
+			return
+		}
+		a := u.unanswered[0]
+		if a.repliedAt, u.unanswered = w.net.Now(), u.unanswered[1:]; frame[0] == '-' {
+			a.refusal = frame
+		}
+	})
+}
+
+// recordIssued is called before cmd is added to the pending commands of its client.
+func (cmd *command) recordIssued() {
+	c := cmd.client
+	if n := len(c.pending); n > 0 {
+		cmd.previous = c.pending[n-1]
+	} else if !slices.Contains(c.holdfast.clients, c) {
+		c.holdfast.clients = append(slices.DeleteFunc(c.holdfast.clients, func(c *client) bool { return c.closed }), c)
+	}
+}
+
+// lastAttempts returns the newest attempt of cmd, or if it has no token, all that may be it.
+func (cmd *command) lastAttempts() []*attempt {
+	if n := len(cmd.attempts); n > 0 && cmd.hasToken() {
+		return cmd.attempts[n-1:]
+	}
+	return cmd.attempts
+}
+
+// open reports whether holdfast can still expect the reply.
+func (a *attempt) open() bool { return a.repliedAt == never && !a.Closed() && !a.Ended() }
