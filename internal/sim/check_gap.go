@@ -5,18 +5,13 @@ package sim
 import (
 	"time"
 
-	"holdfast/internal/sim/seeds"
 	"holdfast/internal/sim/simnet"
 	"holdfast/internal/testkit/respclient"
 )
 
-// chooseSubscribers turns a few seeds into a test of the subscribers of role: replica.
-func (s *settings) chooseSubscribers(seed uint64) {
-	r := simnet.NewRand(seed, "subscribers")
-	if s.subscribers = seeds.TestsSubscribers(seed); !s.subscribers {
-		return
-	}
-	s.focus, s.clients, s.impatient = "subscribers of replicas", 8, false
+// subscribeOnReplicas makes the clients of role: replica subscribe, and the others publish.
+func subscribeOnReplicas(s *settings, r *simnet.Rand) {
+	s.subscribers, s.clients, s.impatient = true, 8, false
 	s.listeners = []string{"mode: shared", "role: replica, mode: " + simnet.Pick(r, "shared", "dedicated")}
 	s.faults = append(faultsNamed(simnet.Pick(r, "reload", "kill master", "lag")), fault{"full sync", (*world).injectFullSync})
 	s.faultGap, s.failoverGap = 1500*ms, simnet.Pick(r, 4*time.Second, 20*time.Second)

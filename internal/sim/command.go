@@ -59,6 +59,7 @@ type command struct {
 	args     []string
 	state    connState    // in which the client expects it to run
 	key      string       // with its database, if it is a GET or a SET of a string
+	keys     []string     // key, and the further ones of an MSET or MGET
 	tx       *transaction // set for MULTI, EXEC, DISCARD and what they enclose
 	guards   *transaction // for WATCH: the transaction that follows
 	want     string       // the reply, if it is known in advance
@@ -172,7 +173,9 @@ func (w *world) onExecute(e *redismodel.Execution) {
 		return earlier.id < cmd.id && earlier.writes() && earlier.sends > 0 && len(earlier.runs) == 0
 	})
 	if cmd.runs = append(cmd.runs, run); cmd.key != "" && run.Entry != nil && run.state.db == cmd.state.db {
-		w.writes[cmd.key] = append(w.writes[cmd.key], cmd)
+		for _, key := range cmd.keys {
+			w.writes[key] = append(w.writes[key], cmd)
+		}
 	}
 	if w.net.Tracing() {
 		w.net.Logf(n.Host.Name, "runs %v on connection %d, db %d: %s", cmd, e.Conn.ID, e.Conn.DB, shorten(string(e.Reply), 40))
@@ -187,6 +190,7 @@ func (w *world) onExecute(e *redismodel.Execution) {
 type tokenScanner struct {
 	inToken bool
 	id      int
+	repeats int // how many more tokens belong to the current MSET
 }
 
 func (s *tokenScanner) scan(b []byte, found func(id int)) {
@@ -217,9 +221,13 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 	if w.scanners[from] == nil {
 		w.scanners[from] = &tokenScanner{}
 	}
-	w.scanners[from].scan(b, func(id int) {
-		if id >= len(w.commands) {
+	scanner := w.scanners[from]
+	scanner.scan(b, func(id int) {
+		if scanner.repeats--; scanner.repeats >= 0 || id >= len(w.commands) {
 			return
+		}
+		if cmd := w.commands[id]; cmd.writes() {
+			scanner.repeats = len(cmd.keys) - 1
 		}
 		cmd, n := w.commands[id], w.findNode(func(n *node) bool { return n.Host.IP == to.Addr() })
 		if w.net.Tracing() {

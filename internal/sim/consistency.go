@@ -3,40 +3,36 @@
 package sim
 
 import (
-	"strings"
 	"time"
 
 	"holdfast/internal/sim/redismodel"
-	"holdfast/internal/sim/seeds"
 	"holdfast/internal/sim/simnet"
 )
 
 // Reads are hardest to get right when another holdfast writes the same keys and replicas lag. Some
 // seeds do nothing else, and have only faults that excuse no stale read.
 
-var consistencyFocuses = []focus{
-	{"session reads", readOwnWrites},
-	{"session reads", readOwnWrites},
-	{"strong reads", func(s *settings, r *simnet.Rand) {
-		s.listeners = []string{"mode: shared, reads: replicas, consistency: strong", simnet.Pick(r, "mode: shared", "mode: tunnel")}
-		s.faults = faultsNamed("lag", "small lag", "small lag", "reload")
-		s.operations = []operation{(*plan).set, (*plan).set, (*plan).transaction}
-	}},
-	{"confirmed reads", confirmEverything},
-	{"confirmed reads", confirmEverything},
+func readStrongly(s *settings, r *simnet.Rand) {
+	s.shareHotKey(r)
+	s.listeners = []string{"mode: shared, reads: replicas, consistency: strong", simnet.Pick(r, "mode: shared", "mode: tunnel")}
+	s.faults = faultsNamed("lag", "small lag", "small lag", "reload")
+	s.operations = []operation{(*plan).set, (*plan).set, (*plan).setMany, (*plan).transaction}
 }
 
 // readOwnWrites uses few kinds of commands at a time. Scripts, messages, pops and reloads keep all reads
 // from the replicas, which would hide a write that is not recorded.
 func readOwnWrites(s *settings, r *simnet.Rand) {
+	s.shareHotKey(r)
 	s.listeners = []string{"mode: shared, reads: replicas", simnet.Pick(r, "mode: shared, reads: replicas", "mode: dedicated", "mode: dedicated", "mode: tunnel")}
-	s.faults = append(faultsNamed(simnet.Pick(r, "lag", "lag", "reload")), fault{"all replicas lag", (*world).injectLagEverywhere})
+	s.faults = faultsNamed(simnet.Pick(r, "lag", "lag", "reload"), "all replicas lag")
 	s.operations = append([]operation{(*plan).overwrite}, simnet.Pick(r, nil, []operation{(*plan).set}, []operation{(*plan).transaction}, []operation{(*plan).script},
+		[]operation{(*plan).setMany}, []operation{(*plan).setMany, (*plan).getMany},
 		[]operation{(*plan).push, (*plan).pop}, []operation{(*plan).publish, (*plan).subscribeAndRead})...)
 }
 
 // confirmEverything makes every listener promise that no crash loses a write or takes back a read.
 func confirmEverything(s *settings, r *simnet.Rand) {
+	s.shareHotKey(r)
 	const keys = "consistency: strong, acknowledge: all"
 	s.listeners = []string{"mode: shared, reads: replicas, " + keys, simnet.Pick(r, "mode: shared, reads: replicas, ", "mode: shared, ", "mode: dedicated, ") + keys}
 	s.faults = append(faultsNamed("lag", "small lag", "reload"), crashFaults...)
@@ -45,23 +41,10 @@ func confirmEverything(s *settings, r *simnet.Rand) {
 	s.failoverGap = simnet.Pick(r, 4*time.Second, 20*time.Second)
 }
 
-// chooseConsistency gives some listeners consistency: strong, or the seed one of consistencyFocuses.
-func (s *settings) chooseConsistency(seed uint64) {
-	r := simnet.NewRand(seed, "consistency")
-	if !seeds.TestsConsistency(seed) {
-		for i, keys := range s.listeners {
-			if r.OneIn(4) && !strings.Contains(keys, "consistency") && !strings.Contains(keys, "role") && !strings.Contains(keys, "tunnel") {
-				s.listeners[i] += ", consistency: strong"
-			}
-		}
-		return
-	}
-	s.holdfasts, s.nodes, s.clients, s.minReplicas = 2, simnet.Pick(r, 2, 3, 3), 4+r.IntN(3), 0
-	s.hotKey, s.largeValues, s.impatient, s.faultInFailover = true, false, false, false
+// shareHotKey gives the seed two holdfasts whose clients read each other's writes.
+func (s *settings) shareHotKey(r *simnet.Rand) {
+	s.holdfasts, s.clients, s.minReplicas, s.hotKey, s.largeValues = 2, 4+r.IntN(3), 0, true, false
 	s.maxWait, s.faultGap, s.failoverGap = "auto", 500*ms, simnet.Pick(r, 4*time.Second, 20*time.Second)
-	f := simnet.Pick(r, consistencyFocuses...)
-	s.focus = f.name
-	f.apply(s, r)
 }
 
 var crashFaults = []fault{

@@ -37,6 +37,7 @@ var (
 		{"partition", (*world).injectPartition},
 		{"blackhole", (*world).injectBlackhole},
 		{"lag", func(w *world) bool { return w.injectLag(400 * ms) }},
+		{"all replicas lag", (*world).injectLagEverywhere},
 		{"Sentinel", (*world).injectSentinelFault},
 		{"demote by hand", (*world).injectDemotion},
 		{"maxclients", (*world).injectMaxClients},

@@ -6,13 +6,12 @@ import (
 	"time"
 
 	"holdfast/internal/sim/redismodel"
-	"holdfast/internal/sim/seeds"
 	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/internal/sim/simnet"
 )
 
 // The two procedures in which holdfast itself asks for a failover are the switchover and
-// failover.on_crash: request. Only some seeds use them, so that the others keep their meaning.
+// failover.on_crash: request.
 
 var procedureFaults = []fault{
 	{"kill holdfast", (*world).injectDeath},
@@ -22,27 +21,33 @@ var procedureFaults = []fault{
 	{"leave no master", (*world).injectNoMaster},
 }
 
-// chooseProcedures overrides some settings of a seed that uses the procedures.
-func (s *settings) chooseProcedures(seed uint64) {
-	if !seeds.UsesProcedures(seed) {
-		return
-	}
-	r := simnet.NewRand(seed, "procedures")
+// keepFewFaults leaves the cluster healthy often enough for a procedure, and may add holdfast's death.
+func (s *settings) keepFewFaults(r *simnet.Rand) {
+	r.Shuffle(len(s.faults), func(i, j int) { s.faults[i], s.faults[j] = s.faults[j], s.faults[i] })
 	if s.faults = s.faults[:min(len(s.faults), r.IntN(3))]; r.OneIn(2) {
 		s.faults = append(s.faults, faultsNamed("kill holdfast")...)
 	}
-	if s.switchovers = r.OneIn(2); s.switchovers {
-		s.faultInFailover = r.OneIn(2)
-		if r.OneIn(3) {
-			s.faults = append(s.faults, faultsNamed("fail the failover")...)
-		}
+}
+
+func useSwitchovers(s *settings, r *simnet.Rand) {
+	s.keepFewFaults(r)
+	s.switchovers, s.faultInFailover, s.holdfasts = true, r.OneIn(2), simnet.Pick(r, 1, 1, 2, 3)
+	if r.OneIn(3) {
+		s.faults = append(s.faults, faultsNamed("fail the failover")...)
 	}
-	if s.requests = !s.switchovers || r.OneIn(4); !s.requests {
-		return
-	}
+}
+
+func useSwitchoversWithLag(s *settings, r *simnet.Rand) {
+	s.switchovers, s.holdfasts, s.clients = true, simnet.Pick(r, 1, 1, 2, 3), min(s.clients, 6)
+	s.faults, s.faultGap = faultsNamed("lag", simnet.Pick(r, "lag", "all replicas lag")), 700*ms
+}
+
+func useRequests(s *settings, r *simnet.Rand) {
+	s.keepFewFaults(r)
+	s.requests, s.switchovers = true, r.OneIn(5)
 	crashes := faultsNamed("kill master", "kill master, one replica lags", "kill master, one replica lags", "restart master at once", "leave no master")
 	s.faults = append(s.faults, simnet.Pick(r, crashes...), simnet.Pick(r, crashes...))
-	s.nodes, s.holdfasts, s.clients = simnet.Pick(r, 2, 3, 3, 3), 1+r.IntN(3), min(s.clients, 5)
+	s.nodes, s.holdfasts, s.clients = max(s.nodes, simnet.Pick(r, 2, 3)), 1+r.IntN(3), min(s.clients, 5)
 	s.faultGap, s.failoverGap = simnet.Pick(r, time.Second, 3*time.Second), simnet.Pick(r, 4*time.Second, 20*time.Second)
 	// holdfast does not ask if the Sentinels are about to act. With long periods, their records are old.
 	s.sentinel.DownAfter = simnet.Pick(r, 3*time.Second, 5*time.Second, 8*time.Second, 8*time.Second)

@@ -28,10 +28,7 @@ func TestSeeds(t *testing.T) {
 		return
 	}
 	s := thisSimulator(t)
-	fixed, err := seeds.Fixed(s.Root)
-	if err != nil {
-		t.Fatal(err)
-	}
+	fixed := seeds.Full()
 	totals := s.Check(t.Context(), fixed, seeds.Options{}, t.Output())
 	for line := range strings.Lines(totals.String()) {
 		t.Attr(suite.AttrSummary, strings.TrimSpace(line))

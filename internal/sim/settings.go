@@ -10,7 +10,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
-	"holdfast/internal/sim/seeds"
 	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/internal/sim/simnet"
 )
@@ -65,7 +64,7 @@ func chooseSettings(seed uint64) settings {
 		redis: redismodel.Options{SyncDelay: simnet.Pick(r, 0, 100*ms, 600*ms), LoadTime: simnet.Pick(r, ms, 50*ms, 400*ms)},
 		sentinel: sentinelmodel.Options{Name: masterName, DownAfter: simnet.Pick(r, 500*ms, time.Second, 3*time.Second), FailoverTimeout: simnet.Pick(r, 2*time.Second, 4*time.Second),
 			Period: simnet.Pick(r, 100*ms, 100*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 200*ms, 200*ms, 200*ms, 2*time.Second)},
-		nodes: simnet.Pick(r, 2, 3, 3), sentinels: simnet.Pick(r, 1, 3), holdfasts: simnet.Pick(r, 1, 1, 1, 2), clients: 3 + r.IntN(8),
+		nodes: simnet.Pick(r, 2, 2, 3, 3, 3, 4, 5), sentinels: simnet.Pick(r, 1, 3), holdfasts: simnet.Pick(r, 1, 1, 1, 2), clients: 3 + r.IntN(8),
 		logins: r.OneIn(3), serveStaleData: !r.OneIn(4), preferredReplica: r.OneIn(8),
 		loops:    simnet.Pick(r, 1, 1, 2),
 		duration: r.Between(6*time.Second, 14*time.Second), faultGap: simnet.Pick(r, 300*ms, 700*ms, 1500*ms, 4*time.Second),
@@ -80,15 +79,10 @@ func chooseSettings(seed uint64) settings {
 	}
 	s.faults, s.failoverGap = chooseFaults(r), min(s.faultGap, simnet.Pick(r, 200*ms, 4*time.Second))
 	s.maxWait = simnet.Pick(r, "0", "150ms", "700ms", "2s", "2s", "auto", "auto")
-	if r.OneIn(2) {
-		f := simnet.Pick(r, focuses...)
-		s.focus = f.name
-		f.apply(&s, r)
-	}
-	s.chooseSubscribers(seed)
-	s.chooseProcedures(seed)
-	s.chooseConsistency(seed)
-	s.chooseFailurePolicies(seed)
+	f := chooseFocus(r)
+	s.focus = f.name
+	f.apply(&s, r)
+	s.chooseFailurePolicies(r)
 	s.sections = []string{
 		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
 		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s%s}",
@@ -99,10 +93,10 @@ func chooseSettings(seed uint64) settings {
 }
 
 // chooseFailurePolicies gives some listeners on_failure: close.
-func (s *settings) chooseFailurePolicies(seed uint64) {
-	r := simnet.NewRand(seed, "on_failure")
+func (s *settings) chooseFailurePolicies(r *simnet.Rand) {
+	closes := r.OneIn(11)
 	for i := range s.listeners {
-		if seeds.ClosesOnFailure(seed) && !r.OneIn(4) {
+		if closes && !r.OneIn(4) {
 			s.listeners[i] += ", on_failure: close"
 		}
 	}
@@ -139,12 +133,20 @@ func (s *settings) chooseListener(r *simnet.Rand, mustWrite bool) string {
 	if mode == config.Shared {
 		add(3, "reads: replicas", "reads: replicas", "reads: replicas", "reads: replicas, consistency: eventual")
 	}
-	if add(3, "acknowledge: 1", "acknowledge: 1", "acknowledge: all") {
+	if !strings.Contains(keys[len(keys)-1], "consistency") {
+		add(4, "consistency: strong")
+	}
+	if add(3, "acknowledge: 1", s.someAcknowledge(r), "acknowledge: all") {
 		add(2, "acknowledge_timeout: 200ms", "acknowledge_timeout: 2s")
 		add(3, "acknowledge_without: continue")
 	}
 	add(12, "max_unreplicated: 500ms")
 	return strings.Join(keys, ", ")
+}
+
+// someAcknowledge asks for a number of confirmations that a healthy cluster can give.
+func (s *settings) someAcknowledge(r *simnet.Rand) string {
+	return fmt.Sprint("acknowledge: ", 1+r.IntN(min(2, s.nodes-1)))
 }
 
 // yaml returns the configuration of a holdfast process.

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -51,7 +52,7 @@ func (w *world) chooseOperations(r *simnet.Rand) []operation {
 	case w.operations != nil:
 		return append([]operation{(*plan).get, (*plan).get, (*plan).get}, w.operations[simnet.Pick(r, 0, 0, r.IntN(len(w.operations)+1)):]...)
 	case w.hotKey && r.OneIn(2):
-		return simnet.Pick(r, all[1:], append(all, (*plan).get, (*plan).get))
+		return simnet.Pick(r, all[1:], append(all, (*plan).get, (*plan).get), append(all, (*plan).setMany, (*plan).getMany))
 	case r.OneIn(6):
 		all = all[1:]
 	}
@@ -59,7 +60,8 @@ func (w *world) chooseOperations(r *simnet.Rand) []operation {
 		all = append(all, (*plan).large)
 	}
 	for _, op := range []operation{(*plan).echo, (*plan).transaction, (*plan).watchedTransaction, (*plan).push, (*plan).pop, (*plan).publish, (*plan).subscribe,
-		(*plan).script, (*plan).selectDB, (*plan).hello, (*plan).login, (*plan).setName, (*plan).scan, (*plan).wait, (*plan).burst, (*plan).reset} {
+		(*plan).script, (*plan).selectDB, (*plan).hello, (*plan).login, (*plan).setName, (*plan).scan, (*plan).wait, (*plan).burst, (*plan).reset,
+		(*plan).setMany, (*plan).getMany} {
 		if r.OneIn(4) {
 			all = append(all, op)
 		}
@@ -195,9 +197,16 @@ func (p *plan) reset() {
 
 // addOnKey appends a command that reads or replaces the string in key.
 func (p *plan) addOnKey(key string, k kind, args ...string) *command {
+	return p.addOnKeys([]string{key}, k, args...)
+}
+
+func (p *plan) addOnKeys(keys []string, k kind, args ...string) *command {
 	p.leaveScanDB()
 	cmd := p.add(k, args...)
-	cmd.key = keyIn(p.state.db, key)
+	for _, key := range keys {
+		cmd.keys = append(cmd.keys, keyIn(p.state.db, key))
+	}
+	cmd.key = cmd.keys[0]
 	return cmd
 }
 
@@ -227,6 +236,27 @@ func (p *plan) overwrite() {
 func (p *plan) get() {
 	key := p.someKey()
 	p.addOnKey(key, kindRead, "MGET", key, "#")
+}
+
+// someKeys returns two or three different keys in any order.
+func (p *plan) someKeys() []string {
+	keys := []string{registerPrefix + ":a", registerPrefix + ":b", p.prefix + ":a", p.prefix + ":b"}
+	p.rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
+	return keys[:2+p.rand.IntN(2)]
+}
+
+// setMany writes the same token to several keys.
+func (p *plan) setMany() {
+	keys, args := p.someKeys(), []string{"MSET"}
+	for _, key := range keys {
+		args = append(args, key, "#")
+	}
+	p.addOnKeys(keys, kindWrite, args...)
+}
+
+func (p *plan) getMany() {
+	keys := p.someKeys()
+	p.addOnKeys(keys, kindRead, slices.Concat([]string{"MGET"}, keys, []string{"#"})...)
 }
 
 func (p *plan) echo() { p.add(kindRead, "ECHO", "#") }
@@ -276,7 +306,7 @@ func (p *plan) transactionAfter(watch *command) {
 	p.tx.multi = p.add(kindMulti, "MULTI")
 	p.tx.multi.want = ok
 	for range 1 + p.rand.IntN(3) {
-		simnet.Pick(p.rand, p.set, p.set, p.set, p.get, p.get, p.push, p.large)()
+		simnet.Pick(p.rand, p.set, p.set, p.setMany, p.get, p.getMany, p.push, p.large)()
 	}
 	if p.rand.OneIn(8) {
 		p.add(kindDiscard, "DISCARD").want = ok

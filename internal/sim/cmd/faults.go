@@ -36,10 +36,7 @@ func selectFaults(names []string) (selected []simbuild.Fault, err error) {
 
 // findFaults prints one line for each fault, and fails unless all are found.
 func findFaults(ctx context.Context, faults []simbuild.Fault, build func(*simbuild.Fault) (seeds.Simulator, error), o options, out io.Writer) error {
-	selected, err := seeds.Fixed(".")
-	if err != nil {
-		return err
-	}
+	selected := seeds.Full()
 	if o.seeds != nil {
 		selected = seeds.Range(o.seeds.first, o.seeds.last)
 	}

@@ -55,6 +55,17 @@ func (c *Conn) set(args []string) string {
 	return reply
 }
 
+func (c *Conn) mset(args []string) string {
+	if len(args)%2 == 0 {
+		return wrongArity("mset")
+	}
+	for pair := range slices.Chunk(args[1:], 2) {
+		c.change(opSet, pair[0], pair[1])
+	}
+	c.replicate(args...)
+	return replyOK
+}
+
 func (c *Conn) del(args []string) string {
 	count := 0
 	for _, name := range args[1:] {

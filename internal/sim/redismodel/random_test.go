@@ -24,6 +24,7 @@ const (
 var (
 	clientCommands = []string{
 		"GET <key>", "SET <key> {1,x,9223372036854775807,01}", "set <key> 2 {NX,XX,GET,NX GET,NX XX,bad}", "DEL <key> <key>",
+		"MSET <key> 4 <key> {5,5,5 odd}", "MGET <key> <key>",
 		"INCR <key>", "GETDEL <key>", "DBSIZE", "RPUSH <key> {a,a b c}", "RPUSH <key> d", "LPOP <key>", "LLEN <key>",
 		"LRANGE <key> {0,1,-2,x} {-1,0,9}", "BLPOP {<key>,<key> <key>} {0,999.5,-1,x}", "WAIT {0,0,0,1,x} {0,0,-1,x}",
 		"SCAN {0,68719476736,x} MATCH k1 COUNT {1000,0,x}",

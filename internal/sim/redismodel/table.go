@@ -20,7 +20,7 @@ var handlers = map[string]handler{
 	"client|unblock": (*Conn).clientUnblock, "client|pause": (*Conn).clientPause, "client|unpause": (*Conn).clientUnpause,
 	"client|list": (*Conn).clientList,
 
-	"get": (*Conn).get, "mget": (*Conn).mget, "set": (*Conn).set, "del": (*Conn).del, "incr": (*Conn).incr, "getdel": (*Conn).getdel,
+	"get": (*Conn).get, "mget": (*Conn).mget, "set": (*Conn).set, "mset": (*Conn).mset, "del": (*Conn).del, "incr": (*Conn).incr, "getdel": (*Conn).getdel,
 	"rpush": (*Conn).rpush, "lpop": (*Conn).lpop, "llen": (*Conn).llen, "lrange": (*Conn).lrange, "blpop": (*Conn).blpop,
 	"dbsize": (*Conn).dbsize, "scan": (*Conn).scan,
 
@@ -99,7 +99,7 @@ func newVersion(major int, number, recorded string) *version {
 		v.commands[cmd.name] = cmd
 		if container, _, ok := strings.Cut(cmd.name, "|"); ok {
 			v.commands[container].subcommands = append(v.commands[container].subcommands, cmd)
-		} else if cmd.name != unlisted {
+		} else {
 			top = append(top, cmd)
 		}
 	}
@@ -129,10 +129,6 @@ var (
 	describedFlags      = []string{"write", "readonly", "admin", "blocking", "fast", "allow_busy", "movablekeys"}
 	describedCategories = []string{"@connection", "@scripting"}
 )
-
-// unlisted is not in that reply. No client sends it, and a longer reply would change the timing of the
-// fixed seeds.
-const unlisted = "pubsub"
 
 // describe returns the reply to COMMAND, without the trailing fields that would be empty. set is the
 // type byte of a set.

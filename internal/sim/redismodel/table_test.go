@@ -85,9 +85,6 @@ func TestCommandTable(t *testing.T) {
 		for proto, reply := range versions[version].table {
 			fromModel := proxycommand.ParseTable([]byte(reply))
 			for name := range lines {
-				if strings.HasPrefix(name, unlisted) {
-					continue
-				}
 				request := proxycommand.Encode(append(strings.Split(name, "|"), "1", "2", "3")...)
 				if got, want := fromModel.Lookup(request), fromServer.Lookup(request); !reflect.DeepEqual(got, want) {
 					t.Errorf("RESP%d: holdfast routes %s as %+v with the model and as %+v with the server", proto, name, got, want)

@@ -111,25 +111,3 @@ func TestHangEndsOnlyItsSeed(t *testing.T) {
 	}
 	passes()
 }
-
-func TestFixedAddsListedSeeds(t *testing.T) {
-	root := fakeSimulator(t).Root
-	for text, wantErr := range map[string]bool{"# title\n\n1 in the range\n900000001 # a comment\n": false, "seed 7\n": true} {
-		if err := os.WriteFile(filepath.Join(root, "internal/sim/testdata/seeds.txt"), []byte(text), 0o644); err != nil {
-			t.Fatal(err)
-		}
-		fixed, err := Fixed(root)
-		if (err != nil) != wantErr {
-			t.Fatalf("%q: error %v", text, err)
-		}
-		want := slices.AppendSeq([]uint64{1, 900000001}, Range(2, lastFixed))
-		for seed := uint64(firstWithProcedures); seed <= lastFixedWithConsistency; seed++ {
-			if seed%8 == 0 || seed%2 == 1 && seed <= lastFixedWithProcedures {
-				want = append(want, seed)
-			}
-		}
-		if err == nil && !slices.Equal(slices.Collect(fixed), want) {
-			t.Errorf("%q: got %v", text, slices.Collect(fixed))
-		}
-	}
-}
