@@ -119,7 +119,8 @@ func (f *passwordFile) logChange(log zerolog.Logger) {
 }
 
 // refresh reads the file in a new goroutine and returns a channel that is closed when the read is
-// done. If a read is already in progress, the channel is closed immediately.
+// done. If a read is already in progress, the channel is closed immediately. Nothing can end a read
+// that stalls, so callers must limit their wait.
 func (f *passwordFile) refresh() <-chan struct{} {
 	done := make(chan struct{})
 	if !f.readMu.TryLock() {

@@ -177,7 +177,8 @@ type unblockBatch struct {
 }
 
 // unblockClients sends CLIENT UNBLOCK for the sessions in l.toUnblock. If a blocking command was
-// still on its way to the node, the next tick finds its session again.
+// still on its way to the node, the next tick finds its session again. The goroutine ends when the
+// node replies, or after sentinel.timeout.
 func (l *loop) unblockClients() {
 	blocked := slices.DeleteFunc(l.toUnblock, func(s *session) bool { return s.upstream == nil }) // the same tick may have closed or detached them
 	if l.toUnblock = nil; l.unblocking || len(blocked) == 0 {

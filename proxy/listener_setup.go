@@ -14,6 +14,8 @@ import (
 // setUp does the steps of accepting a client that may block: it reads the PROXY header and runs the
 // TLS handshake. It then passes the client to a loop or to the Sentinel endpoint. It runs in its
 // own goroutine, and takes ownership of fd. For handoverRefused, see acceptSnapshot.
+// Once the client has sent a byte, proxyHeaderTimeout and tlsHandshakeTimeout limit it. An eviction,
+// a handover or ctx can end it earlier.
 func (lis *listener) setUp(ctx context.Context, fd int, expectHeader, handoverRefused bool) {
 	peer := sys.PeerAddress(fd)
 	if expectHeader && !peer.IsValid() { // reset since checkPeer

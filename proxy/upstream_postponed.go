@@ -83,7 +83,7 @@ func (s *session) mayBePostponed() bool {
 }
 
 // killPostponed has the node close the upstreams on which it has postponed a command. It runs
-// outside the loop.
+// outside the loop, and sentinel.timeout limits each wait for the node.
 func (l *loop) killPostponed(check *postponedCheck) error {
 	conn, err := l.proxy.nodes.Connect(context.Background(), check.view.Master, check.login, l.proxy.nodeTimeout)
 	if err != nil {

@@ -31,7 +31,7 @@ func (r *router) startConflictProbe() {
 	}
 	r.conflictProbedAt = time.Now()
 	p := conflictProbe{r.link.index, r.link.mac, r.link.addresses}
-	go func() { r.conflictResults <- p.run() }()
+	go func() { r.conflictResults <- p.run() }() // ends within conflictProbeTimeout
 }
 
 // conflictProbe looks for another machine that has one of the addresses.

@@ -95,7 +95,7 @@ func (m *Migrator) warnRateLimited(err error, msg string) {
 	}
 }
 
-// handlePeer handles one incoming connection.
+// handlePeer handles one incoming connection. The channel's timeouts end it, and Run waits for that.
 func (m *Migrator) handlePeer(ctx context.Context, conn net.Conn) {
 	c := handover.NewChannel(tls.Server(conn, m.cfg.ServerTLSConfig()))
 	defer c.Close()
