@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"holdfast/handover"
 	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
@@ -62,7 +61,7 @@ func (l *loop) detachForMigration(addrs []netip.Addr, limit int, shadowed map[ui
 		if s.cannotMigrate(l.now) || s.receivesMessages() && !(shadowed[s.id] && s.extras().shadowVersion == s.state.Version()) || !slices.Contains(addrs, s.endpoints().Local.Addr()) {
 			continue
 		}
-		if l.ensureCaughtUp(s) && s.isQuiescent() && s.canDropUpstream() && handover.Established(s.fd) {
+		if l.ensureCaughtUp(s) && s.isQuiescent() && s.canDropUpstream() && sys.Established(s.fd) {
 			if c, err := l.detachSession(s); err == nil {
 				detached = append(detached, c)
 				continue

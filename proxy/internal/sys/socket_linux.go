@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"time"
 	"unsafe"
+
+	"holdfast/handover"
 )
 
 // Read reads from a non-blocking socket. The call cannot block, so RawSyscall can bypass the
@@ -172,3 +174,6 @@ func OpenFileLimit() int64 {
 	}
 	return int64(min(limit.Cur, math.MaxInt64))
 }
+
+// Established reports whether a connection is in a state in which it can migrate to another machine.
+func Established(fd int) bool { return handover.Established(fd) }

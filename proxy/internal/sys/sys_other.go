@@ -59,6 +59,8 @@ func SetClientOptions(int)                   {}
 func FileConn(int) (net.Conn, error)         { return nil, errNotLinux }
 func OpenFileLimit() int64                   { return 0 }
 
+func Established(int) bool { return false }
+
 type Listener struct{}
 
 func Listen(context.Context, *os.File, string, bool) (*Listener, error) { return nil, errNotLinux }

@@ -56,6 +56,8 @@ func SocketPair() (localFD, peerFD int, err error) {
 	return localFD, peerFD, nil
 }
 
+func Established(fd int) bool { return PeerAddress(fd).IsValid() }
+
 func LocalAddress(fd int) netip.AddrPort {
 	local, _ := simnet.Addresses(fd)
 	return local
