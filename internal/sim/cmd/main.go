@@ -47,13 +47,6 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	build := func(fault *simbuild.Fault) (seeds.Simulator, error) {
-		s := seeds.Simulator{Binary: filepath.Join(dir, "sim"), Root: ".", Limit: o.limit}
-		if fault != nil {
-			s.Binary, s.Fault = filepath.Join(dir, "planted"), fault.Name
-		}
-		return s, simbuild.Build(ctx, simbuild.Package, s.Binary, fault)
-	}
 
 	var fault *simbuild.Fault
 	if o.faults {
@@ -62,11 +55,11 @@ func run(ctx context.Context, o options, out io.Writer) error {
 			return err
 		}
 		if o.seed == nil {
-			return findFaults(ctx, faults, build, o, out)
+			return findFaults(ctx, faults, dir, o, out)
 		}
 		fault = &faults[0]
 	}
-	s, err := build(fault)
+	s, err := buildSimulator(ctx, dir, fault, o)
 	if err != nil {
 		return err
 	}
@@ -74,6 +67,15 @@ func run(ctx context.Context, o options, out io.Writer) error {
 		return replay(ctx, s, *o.seed, out)
 	}
 	return runMany(ctx, s, o, out)
+}
+
+// buildSimulator builds into dir. The fault may be nil.
+func buildSimulator(ctx context.Context, dir string, fault *simbuild.Fault, o options) (seeds.Simulator, error) {
+	s := seeds.Simulator{Binary: filepath.Join(dir, "sim"), Root: ".", Limit: o.limit}
+	if fault != nil {
+		s.Binary, s.Fault = filepath.Join(dir, "planted"), fault.Name
+	}
+	return s, simbuild.Build(ctx, simbuild.Package, s.Binary, fault)
 }
 
 // replay prints only the trace to out, because the stacks of a crash vary between runs.

@@ -100,14 +100,22 @@ func (t *Tally) Report() string {
 	return text.String()
 }
 
-// CheckCeilings reports names that no table has, and those that too many seeds have used.
+// Exceeded returns the names that no table has, and those that too many seeds have used.
+func (t *Tally) Exceeded() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(t.usedBy)), func(name string) bool {
+		ceiling, listed := Ceiling(name)
+		return listed && percent(len(t.usedBy[name]), max(t.Seeds, minSeeds)) <= ceiling
+	})
+}
+
+// CheckCeilings reports the names of Exceeded.
 func (t *Tally) CheckCeilings() error {
 	var errs []error
-	for _, name := range slices.Sorted(maps.Keys(t.usedBy)) {
+	for _, name := range t.Exceeded() {
 		seeds := len(t.usedBy[name])
 		if ceiling, listed := Ceiling(name); !listed {
 			errs = append(errs, fmt.Errorf("the %s is not listed", name))
-		} else if percent(seeds, max(t.Seeds, minSeeds)) > ceiling {
+		} else {
 			errs = append(errs, fmt.Errorf("the %s occurs in %d of %d seeds, over its ceiling of %g%%", name, seeds, t.Seeds, ceiling))
 		}
 	}

@@ -15,16 +15,28 @@ import (
 	"sync"
 )
 
+const module = "holdfast"
+
 // Package is the import path of the simulator.
-const Package = "holdfast/internal/sim"
+const Package = module + "/internal/sim"
 
 // Edit replaces each occurrence of Old in a file.
 type Edit struct{ File, Old, New string }
 
 var warnOnce sync.Once
 
-// Build writes the tests of pkg, which is Package or one below it, to the file binary. The fault may be nil.
+// Build writes the tests of pkg to the file binary. The fault may be nil. Only Package and those below
+// it get the build tag sim and the deterministic runtime.
 func Build(ctx context.Context, pkg, binary string, fault *Fault) error {
+	return build(ctx, pkg, binary, fault)
+}
+
+// BuildUnoptimized is Build for a binary that runs only briefly. It takes half the time.
+func BuildUnoptimized(ctx context.Context, pkg, binary string, fault *Fault) error {
+	return build(ctx, pkg, binary, fault, "-gcflags="+module+"/...=-N -l -dwarf=false")
+}
+
+func build(ctx context.Context, pkg, binary string, fault *Fault, flags ...string) error {
 	env, err := exec.CommandContext(ctx, "go", "env", "GOROOT", "GOMOD").Output()
 	if err != nil {
 		return fmt.Errorf("go env: %w", err)
@@ -41,13 +53,16 @@ func Build(ctx context.Context, pkg, binary string, fault *Fault) error {
 		return err
 	}
 
-	linkerFlags := "-s -w -X " + Package + "/simnet.editedRuntime=yes"
-	files, err := apply(filepath.Join(goRoot, "src"), runtimeEdits, false)
-	if err != nil {
-		warnOnce.Do(func() {
-			fmt.Fprintf(os.Stderr, "warning: replays of a seed may differ, because internal/sim/simbuild/runtime.go does not fit the Go in %s: %v\n", installed, err)
-		})
-		files, linkerFlags = map[string]string{}, "-s -w"
+	files, linkerFlags := map[string]string{}, "-s -w"
+	if strings.HasPrefix(pkg+"/", Package+"/") {
+		flags = append(flags, "-tags=sim")
+		if edited, err := apply(filepath.Join(goRoot, "src"), runtimeEdits, false); err == nil {
+			files, linkerFlags = edited, linkerFlags+" -X "+Package+"/simnet.editedRuntime=yes"
+		} else {
+			warnOnce.Do(func() {
+				fmt.Fprintf(os.Stderr, "warning: replays of a seed may differ, because internal/sim/simbuild/runtime.go does not fit the Go in %s: %v\n", installed, err)
+			})
+		}
 	}
 	if fault != nil {
 		planted, err := fault.Apply(filepath.Dir(goMod))
@@ -62,11 +77,11 @@ func Build(ctx context.Context, pkg, binary string, fault *Fault) error {
 	}
 
 	// With -trimpath, the build cache depends on the contents of the overlay and not on dir.
-	cmd := exec.CommandContext(ctx, filepath.Join(goRoot, "bin", "go"), "test", "-c", "-vet=off", "-trimpath", "-tags=sim",
-		"-ldflags="+linkerFlags, "-overlay="+overlay, "-o", binary, pkg)
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+goRoot, "GOTOOLCHAIN=local")
+	args := []string{"test", "-c", "-vet=off", "-trimpath", "-ldflags=" + linkerFlags, "-overlay=" + overlay, "-o", binary, pkg}
+	cmd := exec.CommandContext(ctx, filepath.Join(goRoot, "bin", "go"), append(args, flags...)...)
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOROOT="+goRoot, "GOTOOLCHAIN=local", "GOGC=400")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("the simulator does not compile: %w\n%s", err, out)
+		return fmt.Errorf("%s does not compile: %w\n%s", pkg, err, out)
 	}
 	return nil
 }

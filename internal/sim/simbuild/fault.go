@@ -2,35 +2,58 @@ package simbuild
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"path"
 	"path/filepath"
 	"regexp"
 	"strings"
 )
 
-// Fault is a deliberate bug, which the simulator must find. Its file has a description, and then one
-// or more blocks of this form, whose old lines must occur exactly once in their file:
+// Fault is a deliberate bug, which a test must find. Its file has a description, a line that names the
+// test, and one or more blocks whose old lines must occur exactly once in their file:
 //
+//	Test: directory/of/the/package TestName
 //	-- path/from/the/root.go --
 //	old lines
 //	-- becomes --
 //	new lines
-//
-// If seeds rarely meet the bug, a line "Scenario: TestName" in the description names the test that must.
 type Fault struct {
 	Name string
 	file string
 }
 
-var scenarioLine = regexp.MustCompile(`(?m)^Scenario: (\w+)$`)
+// Test is a test or a subtest of the package in Dir, which is relative to the root of the repository.
+type Test struct{ Dir, Name string }
 
-// Scenario returns the name of the test that must find the fault, or "" if a seed must.
-func (f Fault) Scenario() (string, error) {
+func (t Test) String() string { return t.Dir + " " + t.Name }
+
+// Package returns the import path of the test's package.
+func (t Test) Package() string { return path.Join(module, t.Dir) }
+
+// RunsSeeds reports whether the test depends on what seeds do, which every change can shift.
+func (t Test) RunsSeeds() bool { return t.Package() == Package && strings.Contains(t.Name, "Seeds") }
+
+// ErrNoTest is the error for a fault that does not name its test.
+var ErrNoTest = errors.New(`expected one line "Test: DIRECTORY TestName"`)
+
+var testLine = regexp.MustCompile(`(?m)^Test: (\S+) (Test\S+)$`)
+
+// Test returns the test that must find the fault.
+func (f Fault) Test() (Test, error) {
 	text, err := os.ReadFile(f.file)
-	if match := scenarioLine.FindSubmatch(text); match != nil {
-		return string(match[1]), nil
+	if err != nil {
+		return Test{}, err
 	}
-	return "", err
+	lines := testLine.FindAllStringSubmatch(string(text), -1)
+	if len(lines) != 1 {
+		return Test{}, ErrNoTest
+	}
+	test := Test{lines[0][1], lines[0][2]}
+	if test.RunsSeeds() {
+		return Test{}, fmt.Errorf("%s runs seeds; name a scripted test", test.Name)
+	}
+	return test, nil
 }
 
 // Faults lists the faults of the repository at root.
