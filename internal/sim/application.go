@@ -39,11 +39,17 @@ func (w *world) startClients() {
 		app := &application{w: w, rand: r, name: fmt.Sprint("app", i+1), holdfast: simnet.Pick(r, w.holdfasts...), listener: r.IntN(len(w.listeners)),
 			operations: w.chooseOperations(r), thinkTime: simnet.Pick(r, 100*ms, 400*ms, 400*ms, 2*time.Second), async: r.OneIn(4),
 			leaveOneIn: simnet.Pick(r, 0, 0, 8, 40), pauseOneIn: simnet.Pick(r, 0, 0, 0, 15)}
+		if w.slowReaders {
+			app.pauseOneIn, app.async = 5, true
+		}
 		if w.impatient || r.OneIn(6) {
 			app.timeout = r.Between(100*ms, 1500*ms)
 		}
 		w.applications = append(w.applications, app)
 		w.net.After(r.Between(0, 300*ms), app.connect)
+	}
+	if w.other != nil {
+		w.other.startClients()
 	}
 }
 

@@ -2,38 +2,7 @@
 
 package sim
 
-import (
-	"time"
-
-	"holdfast/internal/sim/simnet"
-	"holdfast/internal/testkit/respclient"
-)
-
-// subscribeOnReplicas makes the clients of role: replica subscribe, and the others publish.
-func subscribeOnReplicas(s *settings, r *simnet.Rand) {
-	s.subscribers, s.clients, s.impatient = true, 8, false
-	s.listeners = []string{"mode: shared", "role: replica, mode: " + simnet.Pick(r, "shared", "dedicated")}
-	s.faults = append(faultsNamed(simnet.Pick(r, "reload", "kill master", "lag")), fault{"full sync", (*world).injectFullSync})
-	s.faultGap, s.failoverGap = 1500*ms, simnet.Pick(r, 4*time.Second, 20*time.Second)
-}
-
-// injectFullSync breaks the link of a replica that is further behind than the master's backlog.
-func (w *world) injectFullSync() bool {
-	master, replica := w.master(), w.someNode()
-	if !w.healthy() || replica == master || !w.setLag(replica, 200*ms, time.Second) {
-		return false
-	}
-	w.net.Logf("fault", "make %s need a full sync", replica.Host.Name)
-	w.hurryClients(time.Second)
-	end := w.disturb(connsKilled)
-	master.SetConfig("repl-backlog-size", "1")
-	w.net.After(300*ms, func() { w.sendDirectly(master, respclient.Request("CLIENT", "KILL", "TYPE", "replica")) })
-	w.net.After(time.Second, func() {
-		master.SetConfig("repl-backlog-size", "1048576")
-		end(w.redis.SyncDelay + w.redis.LoadTime + time.Second)
-	})
-	return true
-}
+import "time"
 
 // gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
 const gapNoticeTime = 600 * ms

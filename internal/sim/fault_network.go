@@ -58,6 +58,22 @@ func (w *world) injectLostReply() bool {
 	return true
 }
 
+// injectHalfReply makes a node close a connection during the next reply that is too large to buffer.
+func (w *world) injectHalfReply() bool {
+	w.afterExecution = func(cmd *command, run *execution) {
+		if w.winding || len(run.Reply) < 100<<10 {
+			return
+		}
+		w.afterExecution = nil
+		w.net.After(w.rand.Between(4*w.network.Latency, 20*w.network.Latency), func() {
+			w.net.Logf("fault", "%s closes the connection of %s", run.node.Host.Name, cmd.token())
+			w.disturb(connsKilled)(time.Second)
+			run.Conn.Kill()
+		})
+	}
+	return true
+}
+
 // injectBlackhole drops the packets of one connection. That counts as a partition until holdfast's
 // end is closed.
 func (w *world) injectBlackhole() bool {
@@ -91,7 +107,21 @@ type minority struct {
 	since  time.Duration
 }
 
-func (w *world) injectPartition() bool {
+// cut is where a partition divides the network.
+type cut int
+
+const (
+	masterFromHoldfast cut = iota
+	holdfastFromSentinels
+	masterFromNode
+	anyHostAlone
+	minoritySide
+	masterAlone
+)
+
+func (w *world) injectPartition() bool { return w.partition(cut(w.rand.IntN(int(masterAlone) + 1))) }
+
+func (w *world) partition(where cut) bool {
 	if w.disturbed(partitioned, w.net.Now()) {
 		return false
 	}
@@ -107,16 +137,16 @@ func (w *world) injectPartition() bool {
 	}
 	master, d := []*simnet.Host{w.master().Host}, w.faultLength()
 	side, rest := master, slices.Concat(nodes, sentinels, holdfasts)
-	switch w.rand.IntN(6) {
-	case 0:
+	switch where {
+	case masterFromHoldfast:
 		rest = holdfasts[:1]
-	case 1:
+	case holdfastFromSentinels:
 		side, rest = holdfasts[:1], sentinels[w.rand.IntN(len(sentinels)):]
-	case 2:
+	case masterFromNode:
 		rest = []*simnet.Host{w.someNode().Host}
-	case 3:
+	case anyHostAlone:
 		side = []*simnet.Host{simnet.Pick(w.rand, rest...)}
-	case 4:
+	case minoritySide:
 		side, d = slices.Concat(master, holdfasts, sentinels[:len(sentinels)/2]), d+4*time.Second
 		if w.healthy() {
 			w.minority = minority{w.master(), w.net.Now()}

@@ -204,3 +204,53 @@ func (w *world) injectSentinelFault() bool {
 	w.net.After(d, func() { end(3 * time.Second) }) // holdfast reconnects with a backoff
 	return true
 }
+
+// injectFullSync breaks the link of a replica that is further behind than the master's backlog.
+func (w *world) injectFullSync() bool {
+	master, replica := w.master(), w.someNode()
+	if !w.healthy() || replica == master || !w.setLag(replica, 200*ms, time.Second) {
+		return false
+	}
+	w.net.Logf("fault", "make %s need a full sync", replica.Host.Name)
+	w.hurryClients(time.Second)
+	end := w.disturb(connsKilled)
+	master.SetConfig("repl-backlog-size", "1")
+	w.net.After(300*ms, func() { w.sendDirectly(master, respclient.Request("CLIENT", "KILL", "TYPE", "replica")) })
+	w.net.After(time.Second, func() {
+		master.SetConfig("repl-backlog-size", "1048576")
+		end(w.redis.SyncDelay + w.redis.LoadTime + time.Second)
+	})
+	return true
+}
+
+// injectStoppedReplicas freezes all replicas, usually for longer than max_unreplicated.
+func (w *world) injectStoppedReplicas() bool {
+	if !w.healthy() {
+		return false
+	}
+	d := w.rand.Between(300*ms, 3*time.Second)
+	for _, n := range w.nodes {
+		if n != w.master() {
+			w.injectFreeze(n, d)
+		}
+	}
+	return true
+}
+
+// injectFullMaster closes the connections that have no subscription, and leaves no room for new ones.
+func (w *world) injectFullMaster() bool {
+	n, d := w.master(), w.rand.Between(100*ms, time.Second)
+	if n.faulty {
+		return false
+	}
+	w.net.Logf("fault", "%s keeps only its subscribers, and is full for %v", n.Host.Name, d)
+	for _, c := range n.Conns() {
+		if !c.Subscribed() && slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return h.bySocket[c.Socket.Peer()] != nil }) {
+			c.Kill()
+		}
+	}
+	w.disturb(connsKilled)(time.Second)
+	n.SetConfig("maxclients", strconv.Itoa(max(1, len(n.Conns()))))
+	w.nodeFault(n, nodeFull, d, func() { n.SetConfig("maxclients", "10000") })
+	return true
+}

@@ -42,11 +42,23 @@ var (
 		{"demote by hand", (*world).injectDemotion},
 		{"maxclients", (*world).injectMaxClients},
 		{"lose reply", (*world).injectLostReply},
+		{"stop replicas", (*world).injectStoppedReplicas},
+		{"reset a Sentinel", func(w *world) bool { return w.injectReset(false) }},
+		{"reset all Sentinels", func(w *world) bool { return w.injectReset(true) }},
+		{"remove from a Sentinel", func(w *world) bool { return w.injectRemove(false) }},
+	}
+	// Only a focus chooses these.
+	focusFaults = []fault{
+		{"remove from all Sentinels", func(w *world) bool { return w.injectRemove(true) }},
+		{"minority partition", func(w *world) bool { return w.healthy() && w.partition(minoritySide) }},
+		{"half reply", (*world).injectHalfReply},
+		{"full sync", (*world).injectFullSync},
+		{"fill master", (*world).injectFullMaster},
 	}
 )
 
 func faultsNamed(names ...string) (named []fault) {
-	all := slices.Concat(harmlessFaults, harmfulFaults, procedureFaults)
+	all := slices.Concat(harmlessFaults, harmfulFaults, focusFaults, procedureFaults)
 	for _, name := range names {
 		named = append(named, all[slices.IndexFunc(all, func(f fault) bool { return f.name == name })])
 	}
@@ -65,7 +77,7 @@ func chooseFaults(r *simnet.Rand) (chosen []fault) {
 		return chosen
 	}
 	for range 1 + r.IntN(3) {
-		chosen = append(chosen, simnet.Pick(r, simnet.Pick(r, harmfulFaults, harmfulFaults, harmfulFaults[:1])...))
+		chosen = append(chosen, simnet.Pick(r, simnet.Pick(r, harmfulFaults, harmfulFaults, harmfulFaults, harmfulFaults, harmfulFaults[:1])...))
 	}
 	return chosen
 }
@@ -79,12 +91,16 @@ func (w *world) injectFaults() {
 			w.net.After(w.rand.Between(50*ms, w.failoverGap), planFailover)
 		}
 	}
-	w.net.After(500*ms, planFailover)
+	w.net.After(w.firstFailover, planFailover)
 	for end := w.net.Now() + w.duration; w.net.Now() < end; {
 		w.net.Sleep(w.rand.Between(0, 2*w.faultGap))
 		w.injectSoon(30 * ms)
 	}
 	w.winding = true
+	w.awaitDiscovery()
+	if w.other != nil {
+		w.other.checkProgress()
+	}
 }
 
 // injectSoon injects one of the seed's faults within d, while the clients are busy.
@@ -94,7 +110,13 @@ func (w *world) injectSoon(d time.Duration) {
 	}
 	w.hurryClients(d + 50*ms)
 	f := simnet.Pick(w.rand, w.faults...)
-	w.injectAfter(w.rand.Between(0, d), f.inject)
+	w.injectAfter(w.rand.Between(0, d), func(w *world) bool {
+		injected := f.inject(w)
+		if injected {
+			w.count("fault " + f.name)
+		}
+		return injected
+	})
 }
 
 func (w *world) injectAfter(d time.Duration, inject func(*world) bool) {
@@ -113,7 +135,9 @@ func (w *world) startFailover() {
 		return
 	}
 	if w.switchovers && !w.rand.OneIn(5) {
-		w.startSwitchover(w.someHoldfast(), w.rand.OneIn(5))
+		if s := w.startSwitchover(w.someHoldfast(), w.rand.OneIn(5)); s != nil {
+			w.countSwitchover(s)
+		}
 	} else if s.Failover() == nil {
 		w.net.Logf("fault", "SENTINEL FAILOVER on %s", s.Host.Name)
 	} else {

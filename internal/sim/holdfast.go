@@ -108,7 +108,11 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 		w.onLoopWrite(p, s, b)
 	}
 	p.sentAt, p.served = map[string]time.Duration{}, map[nodeTerm]bool{}
-	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) { w.onConnWrite(p, s, string(b)) }
+	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) {
+		if request := string(b); w.other == nil || !concernsSecondMaster(s, request) {
+			w.onConnWrite(p, s, request)
+		}
+	}
 	p.sim.OnWatch = func(s *simnet.Socket) {
 		w.recordSocket(p, s)
 		if p.serving && p.connectedAt < p.changedAt && s.RemoteAddr().String() == p.view().Master {

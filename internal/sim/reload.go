@@ -56,7 +56,7 @@ func (w *world) reload(h *holdfast, loops int) bool {
 
 // takeOver starts p as the successor of old, and reports whether it may serve.
 func (p *process) takeOver(old *process) bool {
-	before := old.group.Stats().Masters[0]
+	before := old.group.Stats().Masters
 	p.create()
 	p.endOverlap = p.proxy.BeginOverlap()
 	p.proxy.ImportScripts(old.proxy.ExportScripts(false))
@@ -65,21 +65,28 @@ func (p *process) takeOver(old *process) bool {
 	p.group.Inherit(old.group.Choices())
 	p.group.InheritLineages(old.group.Lineages())
 	p.startTracker()
-	mayLackMaster := !before.View.Serving()
-	ready := func() bool {
-		m := p.group.Stats().Masters[0]
-		return m.View.Serving() && !m.LoginRefused || mayLackMaster && !isFailingOver(before) && !isFailingOver(m) && m.LastProbe != ""
-	}
-	for start := time.Now(); !ready() && time.Since(start) < verifyTimeout; {
+	ok, wait := p.verifyMasters(before)
+	for start := time.Now(); wait && time.Since(start) < verifyTimeout; ok, wait = p.verifyMasters(before) {
 		time.Sleep(10 * ms)
 	}
-	ok := ready() || mayLackMaster
 	if !ok {
 		p.proxy.StopAccepting()
 	}
 	p.startProxy()
 	p.proxy.Ready(p.ctx)
 	return ok
+}
+
+// verifyMasters reports whether p serves all that its predecessor did, and whether to wait for more.
+func (p *process) verifyMasters(before []sentinel.MasterStats) (ok, wait bool) {
+	ok = true
+	for i, m := range p.group.Stats().Masters {
+		if !m.View.Serving() || m.LoginRefused {
+			ok = ok && !before[i].View.Serving()
+			wait = wait || !ok || isFailingOver(before[i]) || isFailingOver(m) || m.LastProbe == ""
+		}
+	}
+	return ok, wait
 }
 
 func isFailingOver(m sentinel.MasterStats) bool {

@@ -32,6 +32,7 @@ func Run(t *testing.T, seed uint64, trace io.Writer) Result {
 		w.startClients()
 		w.injectFaults()
 		w.checkProgress()
+		w.countEvents()
 	})
 }
 

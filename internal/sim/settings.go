@@ -32,9 +32,11 @@ type settings struct {
 	minReplicas      int  // min-replicas-to-write
 	serveStaleData   bool
 	preferredReplica bool // the last node has a better replica-priority
+	hiddenReplica    bool // the last node has replica-announced no
 	largeValues      bool
 	hotKey           bool // most commands use one key
-	subscribers      bool // clients of role: replica subscribe, and the others publish
+	subscribers      bool // clients of role: replica subscribe, and most others publish
+	slowReaders      bool // all clients often stop reading
 	impatient        bool // all clients leave if a reply takes long
 
 	operations   []operation // if set, the clients use only these and reads
@@ -45,12 +47,15 @@ type settings struct {
 	sections  []string // of holdfast's configuration, as YAML
 	listeners []string // keys of each listener, as YAML
 
+	secondListener string // likewise for a second master; "" if there is none
+
 	switchovers bool // most planned failovers use holdfast switchover
 	requests    bool // failover.on_crash: request
 
 	focus           string
 	faults          []fault
 	faultInFailover bool          // each planned failover gets a fault
+	firstFailover   time.Duration // the time of the first attempt
 	failoverGap     time.Duration // the longest time between two attempts to start a planned failover
 	duration        time.Duration // how long faults are injected
 	faultGap        time.Duration // the longest time between two faults
@@ -66,7 +71,7 @@ func chooseSettings(seed uint64) settings {
 			Period: simnet.Pick(r, 100*ms, 100*ms, 200*ms, time.Second), HelloDelay: simnet.Pick(r, 20*ms, 20*ms, 20*ms, 500*ms), ConvertAfter: simnet.Pick(r, 200*ms, 200*ms, 200*ms, 2*time.Second)},
 		nodes: simnet.Pick(r, 2, 2, 3, 3, 3, 4, 5), sentinels: simnet.Pick(r, 1, 3), holdfasts: simnet.Pick(r, 1, 1, 1, 2), clients: 3 + r.IntN(8),
 		logins: r.OneIn(3), serveStaleData: !r.OneIn(4), preferredReplica: r.OneIn(8),
-		loops:    simnet.Pick(r, 1, 1, 2),
+		firstFailover: simnet.Pick(r, 500*ms, 500*ms, 500*ms, 3*time.Second), loops: simnet.Pick(r, 1, 1, 2),
 		duration: r.Between(6*time.Second, 14*time.Second), faultGap: simnet.Pick(r, 300*ms, 700*ms, 1500*ms, 4*time.Second),
 	}
 	s.sentinel.Quorum = s.sentinels/2 + 1
@@ -83,6 +88,10 @@ func chooseSettings(seed uint64) settings {
 	s.focus = f.name
 	f.apply(&s, r)
 	s.chooseFailurePolicies(r)
+	s.hiddenReplica = s.nodes > 2 && (r.OneIn(8) || s.switchovers && r.OneIn(4))
+	if r.OneIn(8) {
+		s.addSecondMaster(r)
+	}
 	s.sections = []string{
 		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
 		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s%s}",
@@ -159,6 +168,9 @@ func (s *settings) yaml(host *simnet.Host, sentinels []string, password string, 
 	for i, keys := range s.listeners {
 		lines = append(lines, fmt.Sprintf("  - {address: %s, master: %s, %s}", host.Addr(uint16(firstPort+i)), masterName, keys))
 	}
+	if s.secondListener != "" {
+		lines = append(lines, s.secondListenerYAML(host))
+	}
 	return strings.ReplaceAll(strings.Join(lines, "\n"), "${LOOPS}", fmt.Sprint(loops))
 }
 
@@ -171,8 +183,8 @@ func (s *settings) trace(n *simnet.Net) {
 	}
 	n.Logf("config", "seed %d: %d nodes, %d Sentinels, %d holdfasts, %d clients", net.Seed, s.nodes, s.sentinels, s.holdfasts, s.clients)
 	n.Logf("config", "network: latency %v, one write in %d is split, buffers %d, one system call in %d is late", net.Latency, net.SplitOneIn, net.LoopBuffer, net.LateOneIn)
-	n.Logf("config", "Redis: sync delay %v, load time %v, min-replicas-to-write %d, replica-serve-stale-data %t, unequal priorities %t",
-		s.redis.SyncDelay, s.redis.LoadTime, s.minReplicas, s.serveStaleData, s.preferredReplica)
+	n.Logf("config", "Redis: sync delay %v, load time %v, min-replicas-to-write %d, replica-serve-stale-data %t, unequal priorities %t, hidden replica %t",
+		s.redis.SyncDelay, s.redis.LoadTime, s.minReplicas, s.serveStaleData, s.preferredReplica, s.hiddenReplica)
 	n.Logf("config", "Sentinel: down-after %v, failover-timeout %v, period %v, hello delay %v, converts after %v", sen.DownAfter, sen.FailoverTimeout, sen.Period, sen.HelloDelay, sen.ConvertAfter)
 	n.Logf("config", "faults: %s; focus: %s", strings.Join(faults, ", "), cmp.Or(s.focus, "none"))
 }

@@ -48,7 +48,7 @@ func (w *world) chooseOperations(r *simnet.Rand) []operation {
 	all := []operation{(*plan).set, (*plan).get, (*plan).get}
 	switch {
 	case w.subscribers:
-		return []operation{(*plan).publishOrSubscribe}
+		return []operation{simnet.Pick(r, (*plan).publishOrSubscribe, (*plan).publishOrSubscribe, (*plan).subscribeToAll)}
 	case w.operations != nil:
 		return append([]operation{(*plan).get, (*plan).get, (*plan).get}, w.operations[simnet.Pick(r, 0, 0, r.IntN(len(w.operations)+1)):]...)
 	case w.hotKey && r.OneIn(2):
@@ -336,10 +336,15 @@ func (p *plan) pop() {
 func (p *plan) publish() { p.add(kindWrite, "PUBLISH", simnet.Pick(p.rand, channels...), "#") }
 
 func (p *plan) publishOrSubscribe() {
-	switch {
-	case !p.c.replicaOnly():
+	if p.c.replicaOnly() {
+		p.subscribeToAll()
+	} else {
 		p.publish()
-	case len(p.subscribed) < len(channels):
+	}
+}
+
+func (p *plan) subscribeToAll() {
+	if len(p.subscribed) < len(channels) {
 		p.subscribe()
 	}
 }

@@ -34,8 +34,9 @@ type world struct {
 	cluster       *sentinelmodel.Cluster
 	sentinels     []*sentinelmodel.Sentinel
 	holdfasts     []*holdfast
-	liveProcesses int          // whose goroutines have not ended, including killed ones
-	apps          *simnet.Host // where the clients run
+	other         *secondMaster // nil in most seeds
+	liveProcesses int           // whose goroutines have not ended, including killed ones
+	apps          *simnet.Host  // where the clients run
 	passwords     map[string]string
 
 	applications []*application
@@ -92,6 +93,7 @@ func newWorld(n *simnet.Net, s settings) *world {
 	s.trace(n)
 	w.startNodes()
 	w.startSentinels()
+	w.startSecondMaster()
 	for i := range s.holdfasts {
 		w.holdfasts = append(w.holdfasts, w.newHoldfast(n.AddHost(fmt.Sprint("holdfast", i+1), fmt.Sprint("10.0.3.", i+1))))
 	}
@@ -130,6 +132,9 @@ func (w *world) startNodes() {
 		if !w.serveStaleData {
 			n.SetConfig("replica-serve-stale-data", "no")
 		}
+	}
+	if w.hiddenReplica {
+		w.nodes[len(w.nodes)-1].SetConfig("replica-announced", "no")
 	}
 	if w.preferredReplica {
 		w.nodes[len(w.nodes)-1].Priority = 10

@@ -94,7 +94,7 @@ func (c *Conn) clientKill(args []string) string {
 			}
 			keep(func(v *Conn) bool { return v.ID == id })
 		case name == "type" && (value == "normal" || value == "pubsub"):
-			keep(func(v *Conn) bool { return v.isSubscribed() == (value == "pubsub") })
+			keep(func(v *Conn) bool { return v.Subscribed() == (value == "pubsub") })
 		case name == "type":
 			return failure("Unknown client type '" + filter[1] + "'")
 		case name == "user":

@@ -18,6 +18,7 @@ func defaultConfig() map[string]string {
 		"proto-max-bulk-len":       "536870912", // only reported
 		"repl-backlog-size":        "1048576",
 		"repl-timeout":             "60",
+		"replica-announced":        "yes",
 		"replica-serve-stale-data": "yes",
 	}
 }
@@ -62,6 +63,9 @@ func (n *Node) getConfig(name string) (value string, known bool) {
 	value, known = n.config[name]
 	return value, known
 }
+
+// Announced reports whether Sentinel may name this replica to its clients.
+func (n *Node) Announced() bool { return n.config["replica-announced"] == "yes" }
 
 // setting returns a numeric setting.
 func (n *Node) setting(name string) int {

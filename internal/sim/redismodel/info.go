@@ -79,6 +79,7 @@ func (n *Node) replicationInfo(t *infoText) {
 			t.number("master_link_down_since_seconds", choose(n.downSince == never, -1, n.secondsSince(n.downSince)))
 		}
 		t.number("slave_priority", int64(n.Priority))
+		t.flag("replica_announced", n.Announced())
 	}
 	t.number("connected_slaves", int64(len(n.replicas)))
 	if n.setting("min-replicas-to-write") > 0 && n.setting("min-replicas-max-lag") > 0 {

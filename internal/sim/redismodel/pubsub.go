@@ -19,9 +19,10 @@ type message struct {
 	channel, text string
 }
 
-func (c *Conn) isSubscribed() bool { return channels.count(c)+shardChannels.count(c) > 0 }
+// Subscribed reports whether the connection has any subscription.
+func (c *Conn) Subscribed() bool { return channels.count(c)+shardChannels.count(c) > 0 }
 
-func (c *Conn) inSubscriberMode() bool { return c.Proto == 2 && c.isSubscribed() }
+func (c *Conn) inSubscriberMode() bool { return c.Proto == 2 && c.Subscribed() }
 
 // count returns the number in a confirmation. Shard channels are counted separately.
 func (k subscriptionKind) count(c *Conn) int {
@@ -39,7 +40,7 @@ func (k subscriptionKind) subscribe(c *Conn, args []string) (reply string) {
 	if k == shardChannels && c.node.tx != 0 {
 		return failure("SSUBSCRIBE isn't allowed for a DENY BLOCKING client")
 	}
-	if !c.isSubscribed() {
+	if !c.Subscribed() {
 		c.node.subscribed = append(c.node.subscribed, c)
 	}
 	for _, name := range args[1:] {
@@ -63,7 +64,7 @@ func (k subscriptionKind) unsubscribe(c *Conn, args []string) (reply string) {
 		c.subscriptions[k] = without(c.subscriptions[k], name)
 		reply += k.confirmation(c, "unsubscribe", bulk(name))
 	}
-	if !c.isSubscribed() {
+	if !c.Subscribed() {
 		c.unsubscribeAll()
 	}
 	return reply

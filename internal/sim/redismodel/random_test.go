@@ -43,6 +43,7 @@ var (
 	adminCommands = []string{
 		"REPLICAOF <silent>", "{REPLICAOF,SLAVEOF} NO ONE", "REPLICAOF no one", "REPLICAOF NO ONE", "REPLICAOF host x",
 		"CONFIG SET replica-serve-stale-data {yes,no,x}", "CONFIG SET min-replicas-to-write {0,0,0,1,x}", "CONFIG SET nope 1",
+		"CONFIG SET replica-announced {yes,no};CONFIG GET replica-announced",
 		"CLIENT PAUSE 999999 WRITE", "CLIENT UNPAUSE", "CLIENT UNPAUSE", "CLIENT UNPAUSE",
 		"CLIENT UNBLOCK <id> {ERROR,ERROR,x}",
 		"CLIENT UNPAUSE;CLIENT UNBLOCK <id> {,TIMEOUT}", // Redis 7.0 crashes if this finds a paused client

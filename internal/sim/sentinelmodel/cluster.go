@@ -1,12 +1,12 @@
 // Package sentinelmodel models Redis Sentinel on a simulated network.
 //
-// Each Sentinel has its own view of one master and its replicas, and acts on it at the ticks of a
+// Each Sentinel has its own view of each master and its replicas, and acts on it at the ticks of a
 // timer, as Sentinel does. Clients reach it with RESP2. It queries nodes and other Sentinels with
 // function calls, which take no time and succeed if the target is reachable and responsive.
 //
 // The model leaves out:
 //   - split votes, and two failovers with the same epoch: epochs are unique in the cluster;
-//   - discovery, and changes such as SENTINEL RESET, SET, MONITOR and REMOVE;
+//   - SENTINEL SET, and nodes or Sentinels that join later;
 //   - the nodes' hello channel: configurations pass directly between Sentinels;
 //   - the loss of Sentinel's own connections to CLIENT KILL, and its PUBLISH waiting in CLIENT PAUSE;
 //   - passwords, ACLs, TLS, host names, RESP3, scripts, and parallel-syncs other than 1.
@@ -31,7 +31,8 @@ type Node interface {
 	LinkUp() bool
 	LinkDownFor() time.Duration
 	Offset() int64
-	Do(func()) // calls the function once the node is responsive, unless it is killed first
+	Announced() bool // replica-announced
+	Do(func())       // calls the function once the node is responsive, unless it is killed first
 	ReplicaOf(addr string)
 	KillClients()
 }
@@ -67,7 +68,7 @@ type Cluster struct {
 	opts      Options
 	servers   []*server
 	sentinels []*Sentinel
-	lastEpoch uint64
+	lastEpoch *uint64 // shared by the masters of the same Sentinels
 
 	// RepeatedReplicaOfAt is when a Sentinel last reconfigured a replica that already had the right
 	// master, or 0.
@@ -92,7 +93,7 @@ func NewCluster(net *simnet.Net, opts Options) *Cluster {
 	opts.Period = cmp.Or(opts.Period, time.Second)
 	opts.HelloDelay = cmp.Or(opts.HelloDelay, 2*opts.Period)
 	opts.ConvertAfter = max(cmp.Or(opts.ConvertAfter, 8*opts.Period), opts.Period+opts.HelloDelay+maxTick)
-	return &Cluster{net: net, opts: opts}
+	return &Cluster{net: net, opts: opts, lastEpoch: new(uint64)}
 }
 
 // AddNode adds a node. The first is the master, and the others become its replicas. All nodes must
@@ -109,9 +110,28 @@ func (c *Cluster) AddNode(h *simnet.Host, n Node, priority int) {
 
 // AddSentinel starts a Sentinel that knows all nodes and all other Sentinels.
 func (c *Cluster) AddSentinel(h *simnet.Host) *Sentinel {
-	s := &Sentinel{Host: h, endpoint: newEndpoint(h, h.Addr(port)), cluster: c, net: c.net, opts: &c.opts,
-		rand: c.net.Rand("sentinel " + h.Name)}
+	s := c.addMonitor(&process{Host: h, endpoint: newEndpoint(h, h.Addr(port)), net: c.net, rand: c.net.Rand("sentinel " + h.Name)})
 	s.id, s.onTick = s.newID(), s.tick
+	s.Start()
+	for _, in := range s.instances {
+		s.monitor(in)
+	}
+	return s
+}
+
+// ShareSentinels makes the Sentinels of another cluster monitor this one too, and returns their views
+// of it. It replaces AddSentinel.
+func (c *Cluster) ShareSentinels(other *Cluster) []*Sentinel {
+	c.lastEpoch = other.lastEpoch
+	for _, s := range other.sentinels {
+		c.addMonitor(s.process).resetView(c.servers[0])
+	}
+	return c.sentinels
+}
+
+func (c *Cluster) addMonitor(p *process) *Sentinel {
+	s := &Sentinel{process: p, cluster: c, opts: &c.opts}
+	p.monitors = append(p.monitors, s)
 	for _, n := range c.servers {
 		s.instances = append(s.instances, &instance{server: n})
 	}
@@ -121,18 +141,14 @@ func (c *Cluster) AddSentinel(h *simnet.Host) *Sentinel {
 		other.peers = append(other.peers, &peer{sentinel: s})
 	}
 	c.sentinels = append(c.sentinels, s)
-	s.Start()
-	for _, in := range s.instances {
-		s.monitor(in)
-	}
 	return s
 }
 
 // Master returns the node that the newest configuration of any Sentinel names.
 func (c *Cluster) Master() Node {
 	master, epoch := c.servers[0], uint64(0)
-	for _, s := range c.sentinels {
-		if s.configEpoch > epoch {
+	for i, s := range c.sentinels {
+		if i == 0 || s.configEpoch > epoch {
 			master, epoch = s.announcedMaster(), s.configEpoch
 		}
 	}
@@ -157,7 +173,7 @@ func (c *Cluster) Settled() bool {
 	master := c.Master()
 	var first *Sentinel
 	for _, s := range c.sentinels {
-		if !s.running {
+		if !s.running || s.removed {
 			continue
 		}
 		first = cmp.Or(first, s)

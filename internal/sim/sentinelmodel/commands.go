@@ -55,17 +55,26 @@ func (s *Sentinel) info() string {
 }
 
 func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byte {
-	s := c.sentinel
-	known := len(args) == 1 && args[0] == s.opts.Name
+	s, known := c.sentinel, false
+	for _, m := range s.monitors {
+		if len(args) == 1 && args[0] == m.opts.Name && !m.removed {
+			s, known = m, true
+		}
+	}
 	switch {
 	case subcommand == "MYID":
 		return appendBulk(b, s.id)
 	case subcommand == "MASTERS":
-		return s.appendMaster(appendHeader(b, '*', 1))
+		listed := slices.DeleteFunc(slices.Clone(s.monitors), func(m *Sentinel) bool { return m.removed })
+		b = appendHeader(b, '*', len(listed))
+		for _, m := range listed {
+			b = m.appendMaster(b)
+		}
+		return b
 	case subcommand == "GET-MASTER-ADDR-BY-NAME" && !known:
 		return appendHeader(b, '*', -1)
 	case !known:
-		return appendError(b, "ERR No such master with that name")
+		return appendError(b, ErrNoSuchMaster.Error())
 	}
 	switch subcommand {
 	case "GET-MASTER-ADDR-BY-NAME":
@@ -74,16 +83,18 @@ func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byt
 	case "MASTER":
 		return s.appendMaster(b)
 	case "REPLICAS", "SLAVES":
-		b = appendHeader(b, '*', len(s.instances)-1)
-		for _, in := range s.instances {
-			if in != s.master {
-				b = s.appendReplica(b, in)
-			}
+		listed := slices.DeleteFunc(slices.Clone(s.instances), func(in *instance) bool { return in == s.master || in.hidden })
+		b = appendHeader(b, '*', len(listed))
+		for _, in := range listed {
+			b = s.appendReplica(b, in)
 		}
 		return b
 	case "SENTINELS":
-		b = appendHeader(b, '*', len(s.peers))
+		b = appendHeader(b, '*', s.numKnown()-1)
 		for _, p := range s.peers {
+			if p.forgotten {
+				continue
+			}
 			other := p.sentinel
 			flags := flag(p.down, "s_down,") + "sentinel" + flag(p.disconnected, ",disconnected") + flag(p.seesMasterDown, ",master_down")
 			b = appendStrings(b, "name", other.id, "ip", other.ip, "port", other.port, "runid", other.id, "flags", flags)
@@ -118,11 +129,12 @@ func (s *Sentinel) appendMaster(b []byte) []byte {
 	if m.pinging {
 		pending = s.since(m.pingingSince)
 	}
-	fields := append(make([]string, 0, 28), "name", s.opts.Name, "ip", m.ip, "port", m.port, "runid", m.runID, "flags", flags,
+	fields := append(make([]string, 0, 30), "name", s.opts.Name, "ip", m.ip, "port", m.port, "runid", m.runID, "flags", flags,
 		"last-ping-sent", millis(pending), "last-ok-ping-reply", millis(s.since(m.repliedAt)),
 		"down-after-milliseconds", millis(s.opts.DownAfter),
 		"role-reported", roleName(m.reportsMaster), "role-reported-time", millis(s.since(m.roleSince)),
-		"config-epoch", strconv.FormatUint(s.configEpoch, 10), "num-slaves", strconv.Itoa(len(s.instances)-1), "quorum", strconv.Itoa(s.opts.Quorum))
+		"config-epoch", strconv.FormatUint(s.configEpoch, 10), "num-slaves", strconv.Itoa(len(s.instances)-1),
+		"num-other-sentinels", strconv.Itoa(s.numKnown()-1), "quorum", strconv.Itoa(s.opts.Quorum))
 	if f != nil {
 		fields = append(fields, "failover-state", string(f.state))
 	}

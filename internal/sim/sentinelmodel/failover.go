@@ -65,6 +65,7 @@ const (
 var (
 	ErrInProgress    = errors.New("INPROG Failover already in progress")
 	ErrNoGoodReplica = errors.New("NOGOODSLAVE No suitable replica to promote")
+	ErrNoSuchMaster  = errors.New("ERR No such master with that name")
 	ErrNoReply       = errors.New("the Sentinel is killed or frozen")
 )
 
@@ -73,6 +74,8 @@ func (s *Sentinel) Failover() error {
 	switch {
 	case !s.Responsive():
 		return ErrNoReply
+	case s.removed:
+		return ErrNoSuchMaster
 	case s.failover != nil:
 		return ErrInProgress
 	case s.selectReplica() == nil:
@@ -94,8 +97,8 @@ func (s *Sentinel) Choice() Node {
 }
 
 func (s *Sentinel) startFailover(planned bool) {
-	s.cluster.lastEpoch++
-	s.failover = &Failover{Leader: s, Planned: planned, Epoch: s.cluster.lastEpoch, Old: s.master.Node, Stage: Started}
+	*s.cluster.lastEpoch++
+	s.failover = &Failover{Leader: s, Planned: planned, Epoch: *s.cluster.lastEpoch, Old: s.master.Node, Stage: Started}
 	s.failover.enter(waitStart)
 	s.postponeAttempt()
 	s.raiseEpoch(s.failover.Epoch)
@@ -175,7 +178,7 @@ func (s *Sentinel) advanceFailover() {
 func (s *Sentinel) requestVotes() {
 	s.vote(s, s.failover.Epoch)
 	for _, p := range s.peers {
-		if !p.disconnected && s.talksTo(p.sentinel) {
+		if !p.forgotten && !p.disconnected && s.talksTo(p.sentinel) {
 			s.ask(p)
 		}
 	}

@@ -31,6 +31,7 @@ type instance struct {
 	linkUp        bool
 	linkDownFor   time.Duration
 	offset        int64
+	hidden        bool // replica-announced no
 }
 
 // knownPriority is Sentinel's default until the node has reported its own, which a master does not.
@@ -109,7 +110,7 @@ func (s *Sentinel) infoPeriod(in *instance) time.Duration {
 
 func (s *Sentinel) readInfo(in *instance) {
 	now := s.net.Now()
-	if in.hasInfo && in.runID != in.RunID() {
+	if in.runID != "" && in.runID != in.RunID() {
 		s.event("+reboot", in)
 	}
 	in.hasInfo, in.infoAt, in.runID, in.linkDownFor = true, now, in.RunID(), 0
@@ -121,9 +122,13 @@ func (s *Sentinel) readInfo(in *instance) {
 		}
 		s.publish(name, s.describe(in)+" new reported role is "+roleName(in.reportsMaster))
 	}
+	if in == s.master {
+		s.discoverReplicas()
+	}
 	if in.reportsMaster {
 		return // the fields of a replica keep their last values
 	}
+	in.hidden = !in.Announced()
 	if in.follows != in.MasterAddr() {
 		in.follows, in.followsSince = in.MasterAddr(), now
 	}

@@ -14,15 +14,25 @@ type peer struct {
 	askedAt        time.Duration // when it last replied about the master
 	votedEpoch     uint64        // the last epoch in which it voted for this Sentinel
 	helloPending   bool
+	forgotten      bool          // until its next hello
+	nextHelloAt    time.Duration // while it is forgotten
 }
 
 func (s *Sentinel) talksTo(other *Sentinel) bool {
-	return s.Responsive() && other.Responsive() && s.Host.Reaches(other.Host)
+	return !s.removed && !other.removed && s.Responsive() && other.Responsive() && s.Host.Reaches(other.Host)
 }
 
 // monitorPeer does the periodic work for another Sentinel.
 func (s *Sentinel) monitorPeer(p *peer) {
 	other := p.sentinel
+	// Only a hello with news is sent, because the others have no effect.
+	if !p.helloPending && (s.configEpoch > other.configEpoch || s.currentEpoch > other.currentEpoch) && s.talksTo(other) {
+		s.sendHello(p)
+	}
+	if p.forgotten {
+		s.discoverPeer(p)
+		return
+	}
 	replies := s.ping(&p.link, s.Host.Reaches(other.Host), other.running, other.Responsive())
 	if name := s.updateDown(&p.link, false); name != "" {
 		s.publish(name, s.describePeer(other))
@@ -33,16 +43,12 @@ func (s *Sentinel) monitorPeer(p *peer) {
 	if replies && s.master.down && !s.tilt && s.since(p.askedAt) >= s.opts.Period {
 		s.ask(p)
 	}
-	// Only a hello with news is sent, because the others have no effect.
-	if !p.helloPending && (s.configEpoch > other.configEpoch || s.currentEpoch > other.currentEpoch) && s.talksTo(other) {
-		s.sendHello(p)
-	}
 }
 
 // ask is SENTINEL IS-MASTER-DOWN-BY-ADDR. During a failover, it also requests a vote.
 func (s *Sentinel) ask(p *peer) {
 	other := p.sentinel
-	sameMaster := other.master.server == s.master.server
+	sameMaster := !other.removed && other.master.server == s.master.server
 	p.askedAt, p.seesMasterDown = s.net.Now(), sameMaster && other.master.down && !other.tilt
 	if f := s.failover; f != nil && sameMaster && other.vote(s, f.Epoch) {
 		p.votedEpoch = f.Epoch
@@ -73,14 +79,16 @@ func (s *Sentinel) raiseEpoch(epoch uint64) {
 func (s *Sentinel) countPeers(match func(*peer) bool) int {
 	n := 1
 	for _, p := range s.peers {
-		if match(p) {
+		if !p.forgotten && match(p) {
 			n++
 		}
 	}
 	return n
 }
 
-func (s *Sentinel) majority() int { return (len(s.peers)+1)/2 + 1 }
+func (s *Sentinel) numKnown() int { return s.countPeers(func(*peer) bool { return true }) }
+
+func (s *Sentinel) majority() int { return s.numKnown()/2 + 1 }
 
 func (s *Sentinel) checkObjectivelyDown() {
 	agreeing := s.countPeers(func(p *peer) bool { return p.seesMasterDown })

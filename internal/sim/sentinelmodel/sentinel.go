@@ -34,40 +34,51 @@ func newEndpoint(h *simnet.Host, addr string) endpoint {
 	return endpoint{h, addr, ip, port}
 }
 
-// Sentinel is one Sentinel process.
-type Sentinel struct {
+// process is the state of a Sentinel that all its masters share.
+type process struct {
 	Host *simnet.Host
 
 	endpoint
-	cluster *Cluster
-	net     *simnet.Net
-	opts    *Options
-	rand    *simnet.Rand
+	net      *simnet.Net
+	rand     *simnet.Rand
+	monitors []*Sentinel // one for each master
 
 	// These are saved in sentinel.conf, and so survive a restart.
 	id           string
-	instances    []*instance // the master and its replicas
-	master       *instance
-	peers        []*peer
-	configEpoch  uint64
 	currentEpoch uint64
-	votedEpoch   uint64
 
 	runID           string
 	running, frozen bool
 	timer           *simnet.Timer
-	onTick          func() // s.tick, allocated once
+	onTick          func() // tick, allocated once
 	tickedAt        time.Duration
 	tilt            bool
 	tiltSince       time.Duration
+
+	conns      []*conn
+	eventDelay time.Duration
+}
+
+// Sentinel is one Sentinel process with its view of one master.
+type Sentinel struct {
+	*process
+	cluster *Cluster
+	opts    *Options
+
+	// These survive a restart.
+	instances   []*instance // the master and its known replicas
+	master      *instance
+	peers       []*peer
+	configEpoch uint64
+	votedEpoch  uint64
+	removed     bool
 
 	objectivelyDown bool
 	votedFor        *Sentinel
 	failover        *Failover     // the one that it leads or wants to lead
 	nextAttemptAt   time.Duration // no automatic failover starts before this
 
-	conns      []*conn
-	eventDelay time.Duration
+	monitoredAt, discoveredAt time.Duration // see LackedMaster and LackedReplicas
 }
 
 // Addr returns the address on which the Sentinel listens.
@@ -86,9 +97,11 @@ func (s *Sentinel) Start() {
 	}
 	now := s.net.Now()
 	s.running, s.runID, s.tickedAt, s.tilt = true, s.newID(), now, false
-	s.resetView(s.master.server)
-	for _, p := range s.peers {
-		p.link = link{repliedAt: now}
+	for _, m := range s.monitors {
+		m.resetView(m.master.server)
+		for _, p := range m.peers {
+			p.link = link{repliedAt: now}
+		}
 	}
 	s.Host.Listen(port, s.accept)
 	s.timer = s.net.After(s.rand.Between(0, maxTick), s.onTick)
@@ -105,7 +118,9 @@ func (s *Sentinel) Kill() {
 	s.timer.Stop()
 	s.Host.StopListening(port)
 	s.CloseConns()
-	s.resetView(s.announcedMaster()).end()
+	for _, m := range s.monitors {
+		m.resetView(m.announcedMaster()).end()
+	}
 }
 
 // Freeze is SIGSTOP. The kernel still accepts connections and data.
@@ -148,6 +163,14 @@ func (s *Sentinel) since(t time.Duration) time.Duration { return s.net.Now() - t
 func (s *Sentinel) tick() {
 	s.timer = s.net.After(time.Second/time.Duration(10+s.rand.IntN(10)), s.onTick)
 	s.checkTilt()
+	for _, m := range s.monitors {
+		if !m.removed && s.Responsive() {
+			m.monitorAll()
+		}
+	}
+}
+
+func (s *Sentinel) monitorAll() {
 	s.monitor(s.master)
 	if !s.tilt {
 		s.checkObjectivelyDown()
@@ -202,10 +225,11 @@ func (s *Sentinel) switchMaster(to *server) {
 // resetView forgets all that is known about the nodes. It returns the failover that this
 // interrupts, if any.
 func (s *Sentinel) resetView(master *server) *Failover {
-	now := s.net.Now()
+	if !s.Knows(master.Node) {
+		s.addInstance(master)
+	}
 	for _, in := range s.instances {
-		*in = instance{server: in.server, link: link{disconnected: true, pinging: true, pingingSince: now, repliedAt: now},
-			reportsMaster: in.server == master, roleSince: now, followsSince: now}
+		*in = s.newInstance(in.server, in.server == master)
 		if in.server == master {
 			s.master = in
 		}
@@ -216,4 +240,10 @@ func (s *Sentinel) resetView(master *server) *Failover {
 	f := s.failover
 	s.failover, s.objectivelyDown, s.votedFor, s.nextAttemptAt = nil, false, nil, 0
 	return f
+}
+
+func (s *Sentinel) newInstance(n *server, isMaster bool) instance {
+	now := s.net.Now()
+	return instance{server: n, link: link{disconnected: true, pinging: true, pingingSince: now, repliedAt: now},
+		reportsMaster: isMaster, roleSince: now, followsSince: now}
 }

@@ -16,6 +16,7 @@ type fakeNode struct {
 	host           *simnet.Host
 	runID, master  string
 	killed, frozen bool
+	hidden         bool
 	linkDownFor    time.Duration // 0 if the link is up
 	offset         int64
 	clientKills    int
@@ -30,6 +31,7 @@ func (n *fakeNode) IsMaster() bool             { return n.master == "" }
 func (n *fakeNode) MasterAddr() string         { return n.master }
 func (n *fakeNode) LinkUp() bool               { return n.linkDownFor == 0 }
 func (n *fakeNode) LinkDownFor() time.Duration { return n.linkDownFor }
+func (n *fakeNode) Announced() bool            { return !n.hidden }
 func (n *fakeNode) Offset() int64              { return n.offset }
 func (n *fakeNode) ReplicaOf(addr string)      { n.master = addr }
 func (n *fakeNode) KillClients()               { n.clientKills++ }
