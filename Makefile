@@ -55,7 +55,8 @@ test-full: deps
 
 # ARGS="-local-images -run Compose" selects tests and does not try a registry.
 test-containers: container-deps
-	CGO_ENABLED=0 go test -trimpath -tags containers -count 1 -timeout 40m -v ./internal/e2e/containers -engine $(ENGINE) $(ARGS)
+	CGO_ENABLED=0 go test -trimpath -tags containers -count 1 -timeout 40m -v ./internal/e2e/containers -engine $(ENGINE) $(ARGS) |
+		$(SUITE) -output-of internal/e2e/containers
 
 check:
 	for target in lint test test-full test-containers; do $(MAKE) --no-print-directory $$target; done

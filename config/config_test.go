@@ -263,7 +263,7 @@ func TestYAMLAliasResolvesToAnchor(t *testing.T) {
 
 // Without a limit, a small file with aliases could expand to exhaust memory.
 func TestYAMLAliasExpansionIsBounded(t *testing.T) {
-	suite.BasicOnly(t)
+	suite.NoRace(t)
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
 		_, err := Parse([]byte("vip:\n- &v "+value+"\n"+strings.Repeat("- *v\n", 10000)), nil)
 		if err == nil || len(err.Error()) > 200 || !strings.Contains(err.Error(), "aliases") {
@@ -325,7 +325,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte) {
 		// Skip input whose result depends on other files or on this machine's interfaces.
 		if strings.Contains(string(data), "_file") || strings.Contains(string(data), "{{") {
-			t.Skip()
+			return
 		}
 		config, err := Parse(data, nil)
 		if err != nil {

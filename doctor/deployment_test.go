@@ -125,7 +125,7 @@ func externalIP(t *testing.T) string {
 			return n.IP.String()
 		}
 	}
-	t.Skip("SKIPPED, not tested: this machine has only loopback addresses")
+	t.Skip("this machine has only loopback addresses")
 	return ""
 }
 

@@ -51,8 +51,9 @@ func TestClientReplyMatchesDirectConnection(t *testing.T) {
 		"password":  withListenerPassword,
 	} {
 		t.Run(name, func(t *testing.T) {
-			if (testing.Short() || suite.Basic()) && name != "shared" {
-				t.Skip("repeats about 700 cases that the shared mode covers")
+			if name != "shared" {
+				skipIfShort(t)
+				suite.FullOnly(t, "repeats about 700 cases that the shared mode covers")
 			}
 			direct, proxied, login := startRedis(t), startRedis(t), ""
 			if name == "password" {

@@ -11,7 +11,7 @@ import (
 
 // Garbage is resident memory too, so the test limits all that is allocated.
 func TestMemoryOfUnfinishedScripts(t *testing.T) {
-	suite.BasicOnly(t) // with the race detector, sync.Pool drops buffers
+	suite.NoRace(t) // with the race detector, sync.Pool drops buffers
 	const size, limit = 50 << 20, 80 << 20
 	env := newTestEnv(t, startRedis(t).Addr)
 	clients := []*client{env.dial(), env.dial(), env.dial(), env.dial()}

@@ -137,7 +137,7 @@ func FuzzFaultyNode(f *testing.F) {
 	env := newFaultyNodeEnv(f)
 	f.Fuzz(func(t *testing.T, commands, actions []byte, truncate uint32, seed uint64) {
 		if len(commands) > 60 || len(actions) > 60 {
-			t.Skip("longer inputs add no coverage")
+			return // longer inputs add no coverage
 		}
 		env.runFuzzCase(t, commands, actions, truncate, seed)
 	})

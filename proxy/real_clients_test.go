@@ -129,7 +129,7 @@ func runRedisTool(t *testing.T, stdin, name string, args ...string) string {
 	t.Helper()
 	path, err := exec.LookPath(name)
 	if err != nil {
-		t.Skipf("SKIPPED, not tested: %v", err)
+		t.Skip(err)
 	}
 	if tlsEverywhere {
 		args = append([]string{"--tls", "--cacert", testCA().File("ca.pem")}, args...)

@@ -1,7 +1,6 @@
 package proxy
 
 import (
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -413,10 +412,7 @@ func TestSubscriberReadsFromReplicas(t *testing.T) {
 
 // TestModuleReadsGoToReplicas uses the vector sets that are built into Redis 8.
 func TestModuleReadsGoToReplicas(t *testing.T) {
-	if !slices.Contains(redistest.AvailableServers(t), "redis-8") {
-		t.Skip("needs Redis 8")
-	}
-	c := redistest.New(t, redistest.Options{Server: "redis-8", Replicas: 1})
+	c := redistest.New(t, redistest.Options{Server: redistest.RequireServer(t, "redis-8"), Replicas: 1})
 	relay := delayReplication(t, c, 0)[0]
 	env := newReplicaReadsEnv(t, c)
 	a := env.dial()

@@ -58,7 +58,7 @@ func TestFencedViewHasEarliestPromotionTime(t *testing.T) {
 
 // TestMachineProperties runs the checks of FuzzMachine on many random inputs.
 func TestMachineProperties(t *testing.T) {
-	suite.BasicOnly(t)
+	suite.NoRace(t)
 	runs := uint64(3000)
 	if testing.Short() {
 		runs = 300

@@ -47,7 +47,7 @@ import (
 //	T stall until U             this process stalls
 //	T history                   print the failovers so far
 func TestScenarios(t *testing.T) {
-	suite.BasicOnly(t)
+	suite.NoRace(t)
 	transcript.Run(t, func(t *testing.T, script string) string { return newScenario(t).play(script) })
 }
 

@@ -50,7 +50,7 @@ func TestSkewAndMasterDownIntervalMatchRFC(t *testing.T) {
 //   - The addresses are present exactly while the machine is master.
 //   - The next deadline eventually moves into the future.
 func TestRandomInputsKeepInvariants(t *testing.T) {
-	suite.BasicOnly(t)
+	suite.NoRace(t)
 	seeds := uint64(2000)
 	if testing.Short() {
 		seeds = 200

@@ -22,7 +22,7 @@ func TestPID1SurvivesReloadsAndReapsSuccessors(t *testing.T) {
 	probe := exec.Command("true")
 	probe.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWPID}
 	if err := probe.Run(); err != nil {
-		t.Skip("SKIPPED, not tested: a PID namespace needs root:", err)
+		t.Skip("a PID namespace needs root:", err)
 	}
 	p := newProcess(t, startCluster(t, redistest.Options{}), "")
 	p.start(t, func(cmd *exec.Cmd) { cmd.SysProcAttr = probe.SysProcAttr })

@@ -23,7 +23,7 @@ var forceReplay = flag.Bool("force-replay", false, "run the tests of exact repla
 
 func requireReplayable(t *testing.T) {
 	if !simnet.Replayable() && !*forceReplay {
-		t.Skip("SKIPPED, not tested: exact replay needs the runtime that make test builds")
+		t.Skip("exact replay needs the runtime that make test builds")
 	}
 }
 

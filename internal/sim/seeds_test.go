@@ -5,7 +5,6 @@ package sim
 import (
 	"io"
 	"os"
-	"strings"
 	"testing"
 
 	"holdfast/internal/sim/seeds"
@@ -20,19 +19,22 @@ func thisSimulator(t *testing.T) seeds.Simulator {
 	return seeds.Simulator{Binary: binary, Root: "../..", Limit: seeds.DefaultLimit}
 }
 
-// TestSeeds runs the fixed seeds in worker processes. It is also their entry point, because synctest
+// TestSeeds runs a few seeds in worker processes. It is also their entry point, because synctest
 // needs a *testing.T.
 func TestSeeds(t *testing.T) {
 	if seeds.IsWorker() {
 		seeds.Serve(t, func(seed uint64, trace io.Writer) any { return Run(t, seed, trace) })
 		return
 	}
-	s := thisSimulator(t)
-	fixed := seeds.Full()
-	totals := s.Check(t.Context(), fixed, seeds.Options{}, t.Output())
-	for line := range strings.Lines(totals.String()) {
-		t.Attr(suite.AttrSummary, strings.TrimSpace(line))
+	if err := thisSimulator(t).Check(t.Context(), seeds.Quick(), seeds.Options{}, t.Output()).Err(); err != nil {
+		t.Error(err)
 	}
+}
+
+func TestFullSetPassesAndReachesFloors(t *testing.T) {
+	suite.Slow(t)
+	totals := thisSimulator(t).Check(t.Context(), seeds.Full(), seeds.Options{}, t.Output())
+	t.Log(totals)
 	if err := totals.Err(); err != nil {
 		t.Fatal(err)
 	}

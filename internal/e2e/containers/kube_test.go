@@ -18,7 +18,7 @@ import (
 
 func requirePodman(t *testing.T) {
 	if *engine != "podman" {
-		t.Skip("SKIPPED, not tested: pods need ENGINE=podman")
+		t.Skip("pods need ENGINE=podman")
 	}
 }
 

@@ -19,7 +19,7 @@ var record = flag.String("record", "", "write the listing of the release at this
 const root = "../../.."
 
 func TestReleasesKeepWorking(t *testing.T) {
-	suite.BasicOnly(t)
+	suite.NoRace(t)
 	if runtime.GOOS != "linux" {
 		t.Skip("holdfast serves only on Linux")
 	}
@@ -34,7 +34,7 @@ func TestReleasesKeepWorking(t *testing.T) {
 	var api *api
 	// Use a subtest, so that an incompatibility does not print the logs of all servers.
 	if !t.Run("list", func(t *testing.T) { current, api = listSurface(t, root, rig.Binary(t), releases) }) || current == nil {
-		t.SkipNow() // the test still fails if the subtest failed
+		t.Fatal("cannot list the surface of this tree")
 	}
 	for _, problem := range compare(current, releases, string(exceptions), api.resolve) {
 		t.Error(problem)

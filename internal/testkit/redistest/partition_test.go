@@ -105,7 +105,7 @@ func TestEndpointRunsPrograms(t *testing.T) {
 	defer l.Close()
 	cli, err := exec.LookPath("redis-cli")
 	if err != nil {
-		t.Skip("SKIPPED, not tested:", err)
+		t.Skip(err)
 	}
 	host, port, _ := net.SplitHostPort(c.Nodes[0].Addr)
 	cmd := exec.CommandContext(ctx, cli, "-h", host, "-p", port, "CLIENT", "LIST")

@@ -46,7 +46,7 @@ func RequireRoot(tb testing.TB) {
 	tb.Helper()
 	suite.FullOnly(tb, "needs root")
 	if os.Geteuid() != 0 {
-		tb.Skip("SKIPPED, not tested: network namespaces need root")
+		tb.Skip("network namespaces need root")
 	}
 }
 
@@ -69,5 +69,5 @@ func SkipOrFail(tb testing.TB, reason string) {
 	if os.Getenv("CI") == "true" {
 		tb.Fatal("cannot run:", reason)
 	}
-	tb.Skip("SKIPPED, not tested:", reason)
+	tb.Skip(reason)
 }

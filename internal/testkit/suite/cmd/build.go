@@ -24,6 +24,8 @@ type pkg struct {
 	IgnoredGoFiles            []string
 }
 
+func (p pkg) name() string { return strings.TrimPrefix(p.ImportPath, "holdfast/") }
+
 // hasSimTests reports whether the package has tests that need the build tag sim.
 func (p pkg) hasSimTests() bool {
 	return strings.HasPrefix(p.ImportPath+"/", simbuild.Package+"/") &&
@@ -35,54 +37,63 @@ type builder struct{ dir string }
 
 func (b *builder) holdfastBinary() string { return filepath.Join(b.dir, "holdfast") }
 
-func (b *builder) testBinary(p pkg, race bool) string {
-	return filepath.Join(b.dir, fmt.Sprintf("race=%t", race), p.ImportPath, filepath.Base(p.ImportPath)+".test")
+func (b *builder) testBinary(p pkg, v variant) string {
+	return filepath.Join(b.dir, fmt.Sprintf("race=%t,sim=%t", v.race, v.sim), p.ImportPath, filepath.Base(p.ImportPath)+".test")
 }
 
 func (b *builder) newJob(p pkg, test string, v variant) job {
-	return job{pkg: p, test: test, variant: v, testBinary: b.testBinary(p, v.race), holdfastBinary: b.holdfastBinary()}
+	return job{pkg: p, test: test, variant: v, testBinary: b.testBinary(p, v), holdfastBinary: b.holdfastBinary()}
 }
 
-// packageTests lists the top-level tests of a package.
-type packageTests struct {
-	pkg   pkg
-	names []string
-}
-
-// buildAndList builds the test binaries that a plan needs and lists their tests.
-func (b *builder) buildAndList(ctx context.Context, patterns []string, testPlan plan) ([]packageTests, error) {
-	listed, err := listPackages(ctx, patterns)
-	if err != nil {
+// buildAndList builds the test binaries that a plan needs, and returns the first run of each test.
+func (b *builder) buildAndList(ctx context.Context, listed []pkg, testPlan plan, out *progress) ([]job, error) {
+	var packages []pkg
+	var binaries []job
+	for _, p := range listed {
+		if len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 {
+			packages, binaries = append(packages, p), append(binaries, b.newJob(p, "", testPlan.first))
+		}
+	}
+	out.begin("building the tests")
+	if err := b.build(ctx, packages, false); err != nil {
 		return nil, err
 	}
-	var packages, simulated []pkg
+	if testPlan.first.race {
+		out.begin("building the tests with the race detector")
+		if err := b.build(ctx, packages, true); err != nil {
+			return nil, err
+		}
+	}
 	for _, p := range listed {
-		if testPlan.simulator && p.hasSimTests() {
-			simulated = append(simulated, p)
-		} else if len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 {
-			packages = append(packages, p)
+		if !p.hasSimTests() {
+			continue
 		}
-	}
-	for _, race := range []bool{false, true} {
-		if err := b.build(ctx, testPlan.packagesToBuild(race, packages), race); err != nil {
+		out.begin("building %s for simulated time", p.name())
+		if err := simbuild.Build(ctx, p.ImportPath, b.testBinary(p, testPlan.simulator), nil); err != nil {
 			return nil, err
 		}
+		binaries = append(binaries, b.newJob(p, "", testPlan.simulator))
 	}
-	for _, p := range simulated {
-		if err := simbuild.Build(ctx, p.ImportPath, b.testBinary(p, false), nil); err != nil {
+	return listTests(ctx, binaries)
+}
+
+// listTests returns a job for each top-level test. A test that is in two binaries runs in the first.
+func listTests(ctx context.Context, binaries []job) ([]job, error) {
+	all, seen := make([][]job, len(binaries)), map[[2]string]bool{}
+	for i, j := range binaries {
+		names, err := output(j.command(ctx, "-test.list=^(Test|Fuzz|Example)"))
+		if err != nil {
 			return nil, err
 		}
+		for _, j.test = range strings.Fields(string(names)) {
+			if key := [2]string{j.pkg.ImportPath, j.test}; !seen[key] {
+				all[i], seen[key] = append(all[i], j), true
+			}
+		}
 	}
-	packages = append(packages, simulated...)
-	all := make([]packageTests, len(packages))
-	err = inParallel(len(packages), func(i int) error {
-		names, err := output(b.newJob(packages[i], "", testPlan.first).command(ctx, "-test.list=^(Test|Fuzz|Example)"))
-		all[i] = packageTests{packages[i], strings.Fields(string(names))}
-		return err
-	})
 	// The largest package comes last: its many short tests keep the cores busy to the end.
-	slices.SortStableFunc(all, func(a, b packageTests) int { return len(a.names) - len(b.names) })
-	return all, err
+	slices.SortStableFunc(all, func(a, b []job) int { return len(a) - len(b) })
+	return slices.Concat(all...), nil
 }
 
 func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {
@@ -98,7 +109,7 @@ func (b *builder) build(ctx context.Context, packages []pkg, race bool) error {
 		return err
 	}
 	return inParallel(len(packages), func(i int) error {
-		_, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.testBinary(packages[i], race), packages[i].ImportPath)
+		_, err := goBuild(ctx, race, "test", "-c", "-vet=off", "-o", b.testBinary(packages[i], variant{race: race}), packages[i].ImportPath)
 		return err
 	})
 }

@@ -25,14 +25,15 @@ type job struct {
 }
 
 func (j job) String() string {
-	return fmt.Sprintf("%s %s [%s]", strings.TrimPrefix(j.pkg.ImportPath, "holdfast/"), j.test, j.variant.name)
+	return fmt.Sprintf("%s %s [%s]", j.pkg.name(), j.test, j.variant.name)
 }
 
 func (j job) command(ctx context.Context, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, j.testBinary, args...)
 	cmd.Dir = j.pkg.Dir
 	cmd.Env = slices.Concat(cmd.Environ(), []string{
-		"CI=true", // fail instead of skipping if a required program is missing
+		"CI=true",           // fail instead of skipping if a required program is missing
+		suite.RaceEnv + "=", // unless the variant sets it
 		"HOLDFAST_TEST_PROGRAM=" + j.holdfastBinary,
 		"GORACE=atexit_sleep_ms=0 " + os.Getenv("GORACE"), // the default adds a second to every process
 	}, j.variant.env)
@@ -63,6 +64,9 @@ type result struct {
 const marker = "\x16"
 
 func (j job) run(ctx context.Context, timeout time.Duration, env ...string) result {
+	if j.variant.sim {
+		timeout *= 5 // the full set of seeds computes for minutes, with only a share of the cores
+	}
 	// Let the test's own timeout fire first, because it prints the stacks.
 	ctx, cancel := context.WithTimeout(ctx, timeout+time.Minute)
 	defer cancel()

@@ -10,11 +10,11 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"regexp"
 	"runtime"
+	"slices"
 	"syscall"
 	"time"
 
@@ -23,6 +23,7 @@ import (
 
 type options struct {
 	full     bool
+	strict   bool // a skip that is not listed fails the run
 	run      *regexp.Regexp
 	parallel int
 	verbose  bool
@@ -31,77 +32,97 @@ type options struct {
 }
 
 func main() {
-	o := options{run: regexp.MustCompile("")}
+	o := options{run: regexp.MustCompile(""), strict: os.Getenv("CI") == "true"}
 	flag.BoolVar(&o.full, "full", false, "run the full suite")
-	flag.Func("run", "run only the top-level tests that match this `regexp`", func(s string) (err error) {
+	flag.Func("run", "run only the top-level tests that match this `regexp`, also slow ones", func(s string) (err error) {
 		o.run, err = regexp.Compile(s)
 		return err
 	})
 	flag.IntVar(&o.parallel, "p", min(8*runtime.GOMAXPROCS(0), maxParallel), "run at most `n` tests at a time")
 	flag.BoolVar(&o.verbose, "v", false, "list each test with its elapsed and CPU time")
-	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute, "time limit of one test")
+	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute, "time limit of one test; those of the simulator get five times as much")
+	outputOf := flag.String("output-of", "", "run nothing, but check the skips in the output of go test -v for this `package` on standard input")
 	flag.Parse()
 	if o.parallel < 1 || o.parallel > maxParallel {
 		fmt.Fprintf(os.Stderr, "-p must be between 1 and %d\n", maxParallel)
 		os.Exit(2)
 	}
-	if o.packages = flag.Args(); len(o.packages) == 0 {
-		o.packages = []string{"./..."}
-	}
+	o.packages = flag.Args()
 
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
-	err := run(ctx, o, os.Stdout)
-	stop()
+	var err error
+	if *outputOf != "" {
+		err = checkOutput(*outputOf, o.strict, os.Stdin, os.Stdout)
+	} else {
+		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+		err = run(ctx, o, startProgress(os.Stdout))
+		stop()
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, o options, out io.Writer) error {
+func run(ctx context.Context, o options, out *progress) error {
+	defer out.stop()
 	dir, err := os.MkdirTemp("", "holdfast-tests-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
 
-	p := basicPlan
-	if o.full {
-		if p, err = fullPlan(); err != nil {
-			return err
-		}
-	}
-	fmt.Fprintln(out, "building the tests")
+	out.begin("building holdfast")
 	b := &builder{dir: dir}
 	if _, err := goBuild(ctx, false, "build", "-o", b.holdfastBinary(), "holdfast/cmd/holdfast"); err != nil {
 		return err
 	}
-	all, err := b.buildAndList(ctx, o.packages, p)
+	p, packages, err := o.selection(ctx)
+	if err != nil {
+		return err
+	}
+	all, err := b.buildAndList(ctx, packages, p, out)
 	if err != nil {
 		return err
 	}
 	return p.run(ctx, b, all, o, out)
 }
 
-func (p plan) run(ctx context.Context, b *builder, all []packageTests, o options, out io.Writer) error {
-	var jobs []job
-	for _, pt := range all {
-		for _, name := range pt.names {
-			if o.run.MatchString(name) {
-				jobs = append(jobs, b.newJob(pt.pkg, name, p.first))
-			}
+// selection returns the plan and the packages that the options ask for.
+func (o options) selection(ctx context.Context) (p plan, packages []pkg, err error) {
+	if p = basicPlan; o.full {
+		if p, err = fullPlan(); err != nil {
+			return p, nil, err
 		}
+	} else if o.run.String() == "" {
+		p.suite = suite.QuickSuite
 	}
+	if len(o.packages) > 0 {
+		packages, err = listPackages(ctx, o.packages)
+		return p, packages, err
+	}
+	packages, err = listPackages(ctx, []string{"./..."})
+	if p.suite == suite.QuickSuite {
+		packages = slices.DeleteFunc(packages, func(p pkg) bool { return !inQuickSuite(p) })
+	}
+	return p, packages, err
+}
+
+func (p plan) run(ctx context.Context, b *builder, all []job, o options, out *progress) error {
+	jobs := slices.DeleteFunc(slices.Clone(all), func(j job) bool { return !o.run.MatchString(j.test) })
 	if len(jobs) == 0 {
 		return errors.New("no test matches")
 	}
-	fmt.Fprintf(out, "running %d tests\n", len(jobs))
+	finished, total := 0, len(jobs)
+	out.begin("running %d tests", total)
 
-	rep := &report{out: out, verbose: o.verbose, startedAt: time.Now()}
+	rep := &report{options: o, out: out, counts: map[outcome]int{}}
 	run := func(j job) result { return j.run(ctx, o.timeout, suite.Env+"="+p.suite) }
 	done := func(r result) []job {
 		rep.add(r)
-		return p.repeatJobs(r, b)
+		repeats := p.repeatJobs(r, b)
+		finished, total = finished+1, total+len(repeats)
+		out.update("%d of %d tests done; failures: %d", finished, total, len(rep.failures))
+		return repeats
 	}
 	schedule(ctx, jobs, o.parallel, run, done)
 	if ctx.Err() != nil {

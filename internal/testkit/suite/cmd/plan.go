@@ -2,7 +2,9 @@ package main
 
 import (
 	"slices"
+	"strings"
 
+	"holdfast/internal/sim/simbuild"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
 )
@@ -11,23 +13,36 @@ import (
 type variant struct {
 	name string
 	race bool
+	sim  bool // built by simbuild, with the tag sim
 	env  []string
 
 	// For repeats only: a test is repeated if it belongs to one of these packages and used this
 	// setting in its first run.
 	setting  suite.Setting
-	packages []string
+	packages []string // nil means all
+}
+
+func (v variant) includes(p pkg) bool {
+	return v.packages == nil || slices.Contains(v.packages, p.ImportPath)
 }
 
 // plan describes a suite. Every test runs in the first variant, and some are repeated in others.
 type plan struct {
 	suite     string
 	first     variant
+	simulator variant // the first one for tests that need the build tag sim
 	repeats   []variant
-	simulator bool // also run the tests with the build tag sim
 }
 
-var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}, simulator: true}
+var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}, simulator: variant{name: "basic", sim: true}}
+
+// inQuickSuite reports whether "make test" builds the package without being asked for it. The others
+// test the tools and the simulator's models, or mostly need more than Redis.
+func inQuickSuite(p pkg) bool {
+	return !strings.HasPrefix(p.name(), "internal/") || p.ImportPath == simbuild.Package
+}
+
+var noRace = variant{name: "no-race", setting: suite.Race}
 
 func fullPlan() (plan, error) {
 	defaultServer, err := redistest.FindServer("")
@@ -38,6 +53,7 @@ func fullPlan() (plan, error) {
 	oneServer := "HOLDFAST_TEST_SERVER=" + defaultServer
 	proxy := []string{"holdfast/proxy"}
 	repeats := []variant{
+		noRace,
 		{name: "dedicated", race: true, setting: suite.Mode, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_MODE=dedicated"}},
 		{name: "tls", setting: suite.TLS, packages: proxy, env: []string{oneServer, "HOLDFAST_TEST_TLS=1"}},
 	}
@@ -48,16 +64,8 @@ func fullPlan() (plan, error) {
 		repeats = append(repeats, variant{name: server, setting: suite.Server, env: []string{"HOLDFAST_TEST_SERVER=" + server},
 			packages: []string{"holdfast/proxy", "holdfast/sentinel", "holdfast/cmd/holdfast"}})
 	}
-	return plan{suite: suite.FullSuite, first: variant{name: "race", race: true}, repeats: repeats}, nil
-}
-
-// packagesToBuild returns the packages that need a test binary with the given race setting.
-func (p plan) packagesToBuild(race bool, all []pkg) []pkg {
-	return slices.DeleteFunc(slices.Clone(all), func(candidate pkg) bool {
-		return p.first.race != race && !slices.ContainsFunc(p.repeats, func(v variant) bool {
-			return v.race == race && slices.Contains(v.packages, candidate.ImportPath)
-		})
-	})
+	return plan{suite: suite.FullSuite, repeats: repeats, simulator: variant{name: "sim", sim: true},
+		first: variant{name: "race", race: true, env: []string{suite.RaceEnv + "=1"}}}, nil
 }
 
 // repeatJobs returns the additional runs that the result of a first run requires.
@@ -66,7 +74,7 @@ func (p plan) repeatJobs(r result, b *builder) (jobs []job) {
 		return nil
 	}
 	for _, v := range p.repeats {
-		if slices.Contains(v.packages, r.pkg.ImportPath) && r.usesSetting(v.setting) {
+		if v.includes(r.pkg) && r.usesSetting(v.setting) {
 			jobs = append(jobs, b.newJob(r.pkg, r.test, v))
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"holdfast/internal/testkit/suite"
 )
 
-func TestPasses(t *testing.T) { t.Attr(suite.AttrSummary, "3 samples") }
+func TestPasses(t *testing.T) {}
 
 func TestFails(t *testing.T) { t.Run("part", func(t *testing.T) { t.Error("the cause") }) }
 
@@ -17,7 +17,7 @@ func TestExits(t *testing.T) { os.Exit(0) }
 
 func TestIsFullOnly(t *testing.T) { suite.FullOnly(t, "is a sample") }
 
-func TestIsBasicOnly(t *testing.T) { suite.BasicOnly(t) }
+func TestIsNoRace(t *testing.T) { suite.NoRace(t) }
 
 func TestFailsOnce(t *testing.T) {
 	if firstRun(t) {
@@ -44,3 +44,22 @@ func TestUsesModeOnce(t *testing.T) {
 	suite.NoRepeat(t, suite.Mode)
 	suite.Uses(t, suite.Mode)
 }
+
+func TestIsSlow(t *testing.T) {
+	t.Cleanup(func() { t.Log("after the reason") })
+	suite.Slow(t)
+}
+
+func TestSkips(t *testing.T) { t.Skip("too busy") }
+
+func TestHidesSkip(t *testing.T) {
+	t.Run("listed", func(t *testing.T) { t.Parallel(); suite.FullOnly(t, "is a sample") })
+	t.Run("outer", func(t *testing.T) {
+		t.Parallel()
+		t.Run("silent", func(t *testing.T) { t.SkipNow() })
+	})
+}
+
+func TestNeverRuns(t *testing.T) { t.Skip(suite.ReasonFullOnly) }
+
+func TestBorrowsReason(t *testing.T) { t.Skip("runs only as a worker") }
