@@ -14,80 +14,117 @@ func (w *world) checkClose(c *client, reason string) {
 	c.closeReason, c.ackedAtClose = reason, c.written-c.socket.Unacked()
 	w.count("closes " + reason)
 	w.net.Logf(c.name, "is closed by holdfast: %s", reason)
-	if !c.closed && !w.closeIsAllowed(c, reason) {
-		w.violate("close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
+	if c.closed {
+		return
 	}
+	w.recordConditions()
+	if c.complete > 0 {
+		w.checkWait(c.pending[0])
+	}
+	w.report(w.judgeClose(c, reason), "close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
 }
 
-// closeIsAllowed applies the tables of "Closed connections" in docs/promises.md.
-func (w *world) closeIsAllowed(c *client, reason string) bool {
-	since := w.net.Now() - recoveryTime
+// judgeClose applies the tables of "Closed connections" in docs/promises.md.
+func (w *world) judgeClose(c *client, reason string) verdict {
+	since := w.net.Now() - probeTime
 	if len(c.pending) > 0 {
-		since = min(since, c.busySince)
+		since = min(since, c.pending[0].issuedAt)
 	}
-	because := func(causes cause) bool { return w.disturbed(causes, since) }
 	anyPending := func(matches func(*command) bool) bool { return slices.ContainsFunc(c.pending, matches) }
-	isLarge := func(cmd *command) bool {
-		return cmd.large || cmd.kind == kindExec && slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.large })
-	}
+	broke := func(u *upstream) bool { return u.BrokeAt() > 0 }
+	interrupted := func(u *upstream) bool { return broke(u) || w.leftReplacedNode(c, u) }
 	switch reason {
 	case "done":
 		// After a login has expired, a large command is a protocol error, as it is on Redis.
-		loginFails := c.stateRefused || anyPending(func(cmd *command) bool { return slices.Contains(cmd.args, "AUTH") })
-		return c.left || because(outage) && (c.tunnel() || loginFails && anyPending(isLarge))
+		loginFails := c.stateRefused || anyPending(func(cmd *command) bool { return slices.Contains(cmd.args, "AUTH") && w.judgeFailure(cmd) != violation })
+		return correct.when(c.left || c.tunnel() && c.hadUpstream(since, broke) || loginFails && anyPending((*command).hasLargeData))
 	case "client":
-		return c.left
+		return correct.when(c.left)
 	case "tunnel":
-		return c.tunnel() && because(outage)
+		expired := w.net.Now()+w.network.LateBy >= c.connectedAt+c.maxWait() && c.mayBeHeld(since) && !c.hadUpstream(since, func(u *upstream) bool { return u.user == c })
+		return correct.when(c.tunnel() && (expired || c.left || c.hadUpstream(since, func(u *upstream) bool { return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) }) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
+			or(knownAs("missing-run-id-drops-connections").when(c.tunnel() && c.hadUpstream(since, c.leftWithoutRunID)))
 	case "half_reply":
-		return anyPending(isLarge) && because(outage|lagging)
+		return exemptAs("half-reply").when(anyPending(func(cmd *command) bool {
+			return cmd.hasLargeData() && (w.judgeUnconfirmed(cmd) != violation || c.metFullNode(since) || slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
+				return interrupted(a.upstream) || c.mayAwait(a.upstream)
+			}))
+		}))
 	case "failure":
-		return c.closesOnFailure() && w.mayHaveFailed(c, since)
+		v := correct.when(c.replicaOnly() && c.mayLackReplica(since))
+		for _, cmd := range c.pending {
+			v = v.or(w.judgeFailure(cmd))
+		}
+		return v.when(c.closesOnFailure())
 	case "missed_messages":
 		subscribes := len(c.subscribedAt) > 0 || anyPending(func(cmd *command) bool { return cmd.args[0] == "SUBSCRIBE" })
-		return subscribes && (because(connLost) || c.replicaOnly() && because(outage|lagging))
+		return w.judgeLostSubscription(c, since).when(subscribes)
 	case "login":
-		return c.passwordChanged()
+		return correct.when(c.passwordChanged())
 	case "slow":
-		return w.largeValues && c.usedLarge || c.paused && c.holdfast.current.cfg.Hold.MaxBytes < config.Size(1<<20)
+		return correct.when((c.usedLarge || c.paused) && c.process.cfg.Hold.MaxBytes < config.Size(1<<20))
 	case "maxclients":
-		return because(nodeFull)
+		return correct.when(c.metFullNode(since))
 	case "state":
-		return c.stateRefused || because(outage) && anyPending((*command).setsState)
+		return exemptAs("state-unknown").when(c.stateRefused || anyPending(func(cmd *command) bool { return cmd.setsState() }) &&
+			anyPending(func(cmd *command) bool { return w.judgeFailure(cmd) != violation || cmd.metBusyNode() }))
 	case "server":
-		return because(connsKilled) || w.looksLikeKill(c, since)
+		return w.judgeServerClose(c, since)
 	case "drain", "drain_deadline":
-		return w.shuttingDown
+		return correct.when(w.shuttingDown)
 	}
-	return false
+	return violation
+}
+
+func (cmd *command) hasLargeData() bool {
+	return cmd.large || cmd.kind == kindExec && slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.large })
 }
 
 func (c *client) closesOnFailure() bool { return c.listener.OnFailure == config.FailWithClose }
 
-// mayHaveFailed reports whether there is a cause for -UNCERTAIN or -MASTERDOWN, or no replica is left.
-func (w *world) mayHaveFailed(c *client, since time.Duration) bool {
-	if c.replicaOnly() {
-		return w.disturbed(outage|lagging|reloading, since)
-	}
-	return len(c.pending) > 0 && (w.disturbed(outage|eventsLost, since) || w.awaitsRevocation(since) || c.acknowledges() && w.disturbed(lagging, since))
+// hadUpstream reports whether a matching connection may have been the client's since the given time.
+func (c *client) hadUpstream(since time.Duration, matches func(*upstream) bool) bool {
+	return slices.ContainsFunc(c.holdfast.upstreams, func(u *upstream) bool { return c.mayUse(u) && (!u.Closed() || u.ClosedAt() >= since) && matches(u) })
 }
 
-// looksLikeKill reports whether a node has closed c's upstream in a way that holdfast cannot tell
-// from an administrator's CLIENT KILL.
-func (w *world) looksLikeKill(c *client, since time.Duration) bool {
-	switch {
-	case w.disturbed(nodeKilled, since) && w.disturbed(passwordChanged, since):
-		return true // a probe that cannot log in does not see the run ID
-	case c.replicaOnly() && w.disturbed(failingOver|unsettled, since) && w.hasOutdatedLogin(c.holdfast):
-		return true // nor does it see that the replica has a new master
-	case c.replicaOnly() && w.disturbed(failingOver, since) && w.disturbed(partitioned, since):
-		return true // the close arrived after holdfast had seen the replica's new master
-	case c.replicaOnly():
-		return w.cluster.RepeatedReplicaOfAt > max(since, 0)
-	case w.disturbed(partitioned, since): // the close may arrive long after the promotion
-		return w.cluster.RepeatedPromotionAt > c.connectedAt
+// judgeFailure judges any -UNCERTAIN or -MASTERDOWN for cmd.
+func (w *world) judgeFailure(cmd *command) verdict {
+	return w.judgeExpiry(cmd).or(correct.when(cmd.exceedsHoldBytes())).or(w.judgeUnconfirmed(cmd)).or(w.judgeUncertain(cmd)).or(w.judgeTooLarge(cmd))
+}
+
+// judgeLostSubscription judges the close of a subscriber that may have missed messages.
+func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
+	if c.replicaOnly() {
+		return correct.when(c.mayLackReplica(since))
 	}
-	return w.cluster.RepeatedPromotionAt > max(since, 0) && c.holdfast.current.cfg.Failover.Release == config.Confirmed
+	lost := func(matches func(*upstream) bool) bool {
+		return c.hadUpstream(0, func(u *upstream) bool { // the client is closed only when it has a new connection
+			return u.Closed() && matches(u) && c.hadMaster(since, func(m *node) bool { return m == u.node }) && (u.ClosedAt() >= since || c.mayBeHeld(since))
+		})
+	}
+	switch {
+	case lost(func(u *upstream) bool {
+		return (u.BrokeAt() > 0 || w.leftReplacedNode(c, u)) && !u.node.wasPromoted(w, u.openedAt)
+	}):
+		return correct
+	case lost(c.leftWithoutRunID):
+		return knownAs("missing-run-id-drops-connections")
+	}
+	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool { return u.refused && u.user == c || c.expiredAt >= u.ClosedAt() }))
+}
+
+// judgeServerClose allows holdfast to pass on a close that an administrator has caused.
+func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
+	killed := func(u *upstream) bool {
+		i, _ := slices.BinarySearch(w.kills, u.BrokeAt()-4*w.network.Latency)
+		return u.BrokeAt() > 0 && u.node.term == u.term && i < len(w.kills) && w.kills[i] <= u.BrokeAt()
+	}
+	// A failover or a restart has closed it, and holdfast has seen no change of the node afterwards.
+	unnoticed := func(u *upstream) bool {
+		at := u.BrokeAt()
+		return at > 0 && (c.loginRefused(at) || w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || c.holdfast.host.DelayedUntil(u.node.Host) >= at))
+	}
+	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed)))
 }
 
 // checkEOF checks a connection that has ended.
@@ -102,20 +139,18 @@ func (w *world) checkEOF(c *client) {
 	if len(c.in) > 0 && !wasReset && !slices.Contains([]string{"half_reply", "slow", "tunnel", "server", "drain_deadline"}, c.closeReason) && !c.tunnel() && !c.left {
 		w.violate("close", "%s is closed (%s) in the middle of a reply", c.name, c.closeReason)
 	}
-	if !c.halfClosed || w.disturbed(outage, c.busySince) || w.awaitsRevocation(c.busySince) || c.closeReason == "slow" || c.closeReason == "failure" || c.usedLarge || c.blockedAt >= c.busySince {
-		return
+	if c.halfClosed && c.complete > 0 && (c.closeReason == "done" || c.closeReason == "client") {
+		w.checkHalfClose(c)
 	}
-	if c.replicaOnly() && c.closeReason == "client" && w.disturbed(outage, c.busySince-recoveryTime) {
-		return // it left while held, because holdfast had not yet probed the replica again
-	}
-	for _, cmd := range c.pending[:c.complete] {
-		if cmd.blocks() { // Redis drops a blocked client at EOF
-			return
-		}
-		if cmd.kind == kindWrite && cmd.tx == nil && len(cmd.runs) == 0 && !c.replicaOnly() && !c.passwordChanged() && !c.unauthenticated && w.minReplicas == 0 {
-			w.violate("half-close", "%v was sent before the FIN, and did not run", cmd)
-		} else if !w.slowNetwork() && c.resumedAt < c.busySince && !c.passwordChanged() {
-			w.violate("half-close", "%v was sent before the FIN, and has no reply", cmd)
-		}
-	}
+}
+
+// checkHalfClose checks a client that has closed its sending half, and then got too few replies.
+func (w *world) checkHalfClose(c *client) {
+	cmd := c.pending[0]
+	// At EOF, Redis also drops a blocked client and the replies that do not fit into the socket.
+	closedByNode := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
+		return a.repliedAt == never && a.Peer().Closed() && a.Peer().ClosedAt() < a.ClosedAt()
+	})
+	v := correct.when(closedByNode || cmd.blocks()).or(exemptAs("left-while-held").when(c.mayBeHeld(cmd.issuedAt)))
+	w.report(v, "half-close", "%v was sent before the FIN, and has no reply", cmd)
 }

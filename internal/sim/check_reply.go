@@ -3,11 +3,9 @@
 package sim
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"holdfast/internal/testkit/respclient"
 )
@@ -42,7 +40,7 @@ func (w *world) checkReply(cmd *command, frame string) {
 // checkUnrequested checks a reply without a command. A full node sends one to a new connection, and
 // a tunnel forwards it.
 func (w *world) checkUnrequested(c *client, frame string) {
-	if !c.tunnel() || frame != "-ERR max number of clients reached\r\n" || !w.disturbed(nodeFull, c.connectedAt) {
+	if !c.tunnel() || frame != "-ERR max number of clients reached\r\n" || !c.metFullNode(c.connectedAt) {
 		w.violate("reply", "%s gets a reply without a command: %s", c.name, shorten(frame, 80))
 	}
 }
@@ -142,155 +140,10 @@ func (w *world) checkExec(cmd *command, frame string) bool {
 	return found
 }
 
-// checkError checks an error that is not the result of the command itself.
-func (w *world) checkError(cmd *command, frame string) {
-	c := cmd.client
-	code, _, _ := strings.Cut(frame[1:], " ")
-	w.count("errors " + code)
-	if !w.errorIsAllowed(cmd, code, frame) {
-		w.violate("error-"+code, "%v gets %s", cmd, shorten(frame, 200))
-	}
-	if code == "UNCERTAIN" {
-		cmd.outcome = uncertain
-		w.checkUnconfirmed(cmd, frame)
-	} else {
-		w.checkNotExecuted(cmd)
-	}
-	switch setsState := cmd.setsState(); {
-	case setsState && (code == "MASTERDOWN" || code == "UNCERTAIN") && !c.tunnel():
-		c.stateRefused = true
-	case setsState, code == "NOAUTH":
-		c.confused = true
-	}
-}
-
-// errorIsAllowed reports whether the documentation allows this error, after what has happened since
-// the command was issued.
-func (w *world) errorIsAllowed(cmd *command, code, frame string) bool {
-	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	because := func(causes cause) bool { return w.disturbed(causes, c.busySince) }
-	if cmd.tx != nil { // an open transaction depends on its connection
-		because = func(causes cause) bool { return w.disturbed(causes, min(c.busySince, cmd.tx.openedAt())) }
-	}
-	if c.closesOnFailure() && (code == "UNCERTAIN" || code == "MASTERDOWN" && !strings.Contains(frame, "Link with MASTER is down")) {
-		return false
-	}
-	switch code {
-	case "UNCERTAIN":
-		return w.mayBeUncertain(cmd, frame, because)
-	case "MASTERDOWN":
-		if strings.Contains(frame, "after waiting") && w.net.Now()-c.busySince < c.maxWait() {
-			return false
-		}
-		if strings.Contains(frame, "no replica for") && c.replicaOnly() && w.disturbed(outage, c.busySince-recoveryTime) {
-			return true // holdfast has not yet probed the replica again
-		}
-		if strings.Contains(frame, "has not yet learned") && because(eventsLost) && len(w.failovers) > 0 && w.net.Now() < w.failovers[len(w.failovers)-1].electedAt+revocationTime {
-			return true // the Sentinel that may demote the new master is down or slow
-		}
-		return because(outage) || c.stateRefused || w.awaitsRevocation(c.busySince) || c.replicaOnly() && because(lagging|reloading)
-	case "NOREPLICAS":
-		return (c.acknowledges() || c.listener.MaxUnreplicated > 0 || w.minReplicas > 0) && w.disturbed(outage|lagging, c.busySince-recoveryTime)
-	case "READONLY":
-		return c.replicaOnly() || because(demotedByHand) || c.tunnel() && because(outage)
-	case "LOADING", "UNBLOCKED":
-		return (c.tunnel() || cmd.script != "") && because(outage)
-	case "BUSY":
-		return because(writesPaused)
-	case "NOSCRIPT":
-		// A probe that the node refuses does not notice its restart.
-		return cmd.restartUnnoticed && because(nodeKilled|nodeFull|passwordChanged)
-	case "WRONGPASS", "NOAUTH":
-		return c.passwordChanged() || c.unauthenticated
-	case "EXECABORT":
-		return cmd.kind == kindExec && (c.tunnel() && because(outage) || strings.Contains(frame, "because of: ") && w.errorIsAllowed(cmd, execAbortCode(frame), frame) ||
-			slices.ContainsFunc(cmd.tx.members, func(m *command) bool {
-				return m.outcome != unanswered || (m.large || m.beyondReplayBytes) && because(outage|reloading)
-			}))
-	case "ERR":
-		return strings.Contains(frame, "max number of clients") && c.tunnel() && because(nodeFull) ||
-			strings.Contains(frame, "WAIT cannot be used with replica") && c.tunnel() && because(outage) ||
-			strings.Contains(frame, "unauthenticated bulk length") && cmd.large && c.stateRefused ||
-			strings.Contains(frame, "limits.replay_bytes") && cmd.large && cfg.Limits.ReplayBytes < 1<<20
-	}
-	return false
-}
-
-func execAbortCode(frame string) string {
-	_, reason, _ := strings.Cut(frame, "because of: ")
-	code, _, _ := strings.Cut(reason, " ")
-	return code
-}
-
-func (tx *transaction) openedAt() time.Duration {
-	if tx.watch != nil {
-		return tx.watch.issuedAt
-	}
-	return tx.multi.issuedAt
-}
-
-func (w *world) mayBeUncertain(cmd *command, frame string, because func(cause) bool) bool {
-	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	// The limit applies to the client's connections, including those that broke before this command.
-	resendable := cmd.lostConns+cmd.sends <= maxResends && !c.exceedsReplayBytes()
-	tx := cmp.Or(cmd.tx, cmd.guards)
-	switch {
-	case cmd.hasToken() && !cmd.queued() && cmd.sends == 0:
-		return false
-	case strings.Contains(frame, "executed, but"):
-		return c.acknowledges() && cmd.kind != kindPop && because(outage|lagging)
-	case cmd.kind == kindPop && because(outage) && (w.net.Now()-c.busySince >= c.maxWait() || c.unansweredBytes() > int(cfg.Hold.MaxBytes) || because(writesPaused)),
-		cmd.kind == kindPop && cmd.sends > 1 && w.minReplicas > 0:
-		return true // a master had it, and then it expired or the next one refused it
-	case cmd.kind == kindRead && !cmd.queued() && resendable, cmd.kind == kindPop && cfg.Failover.ReissueBlocking && resendable && len(cmd.runs) == 0 && !c.left:
-		return false
-	case because(connLost | stalled | eventsLost), cmd.ranBehindRefusal():
-		return true
-	case c.replicaOnly() && (cmd.script != "" || cmd.args[0] == "PUBLISH") && because(failingOver|unsettled):
-		return true // it ran behind a command that a synchronizing replica refused
-	case c.replicaOnly() && tx != nil && because(failingOver) && slices.ContainsFunc(tx.members, (*command).writes):
-		return true // holdfast left a replica that was being promoted, which may have run the transaction
-	case c.replicaOnly() && because(failingOver) && c.exceedsReplayBytes():
-		return true // Sentinel closed the replica's connections, and holdfast had not kept the command
-	case because(failingOver|unsettled) && c.unansweredBytes() > int(cfg.Hold.MaxBytes):
-		return true // holdfast refused the client's held commands, and left its connection
-	}
-	// A planned failover interrupts only commands that the old master has not answered in time.
-	return because(failingOver|unsettled) && (cmd.blocks() || w.slowNetwork() || c.resumedAt >= c.busySince || !w.lastFailoverClean())
-}
-
-// ranBehindRefusal reports whether cmd, or its transaction, ran although the master had refused an
-// earlier write of its pipeline with NOREPLICAS.
-func (cmd *command) ranBehindRefusal() bool {
-	commands := []*command{cmd}
-	if cmd.tx != nil {
-		commands = cmd.tx.members
-	}
-	return slices.ContainsFunc(commands, func(c *command) bool { return c.writes() && len(c.runs) > 0 && c.runs[0].overtook })
-}
-
-// maxResends is how often holdfast sends a command again before it suspects the command.
-const maxResends = 3
-
 func (cmd *command) blocks() bool { return cmd.timeout > 0 }
 
 // slowNetwork reports whether replies may take longer than a failover, because of small buffers.
 func (w *world) slowNetwork() bool { return w.network.LoopBuffer != 0 }
-
-// exceedsReplayBytes reports whether holdfast may have been unable to keep the client's commands.
-func (c *client) exceedsReplayBytes() bool {
-	return c.written-c.writtenWhenIdle > int(c.holdfast.current.cfg.Limits.ReplayBytes)
-}
-
-// passwordChanged reports whether a login that the client depends on is no longer valid.
-func (c *client) passwordChanged() bool {
-	for user, password := range c.passwords {
-		if c.w.passwords[user] != password {
-			return true
-		}
-	}
-	return (c.listener.Trust || c.listener.Password != "") && c.w.disturbed(passwordChanged, c.connectedAt)
-}
 
 // checkMessage reports whether frame is a published message, and checks it.
 func (w *world) checkMessage(c *client, frame string) bool {
@@ -310,14 +163,4 @@ func (w *world) checkMessage(c *client, frame string) bool {
 	c.lastMessage[channel] = text
 	w.checkGap(c, channel, text)
 	return true
-}
-
-// unansweredBytes returns the size of the arguments of the client's unanswered commands.
-func (c *client) unansweredBytes() (n int) {
-	for _, cmd := range c.pending {
-		for _, arg := range cmd.args {
-			n += len(arg)
-		}
-	}
-	return n
 }

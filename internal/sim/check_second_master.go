@@ -68,7 +68,7 @@ func (c *secondClient) connect() {
 			retry()
 			return
 		}
-		c.conn = &client{w: w, name: c.name, socket: s, process: c.holdfast.current, closed: true} // not for the other checks
+		c.conn = &client{w: w, name: c.name, socket: s, clientHistory: clientHistory{process: c.holdfast.current}, closed: true} // not for the other checks
 		w.clients[s.LocalAddr().String()], s.OnReady = c.conn, c.onReady
 		c.send()
 	})

@@ -3,58 +3,169 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
+
+	"holdfast/config"
 )
 
-// waitSlack covers holdfast's tick, late loops and the network.
-const waitSlack = 150 * ms
+// Each part of a command's wait is attributed to one cause, and each cause has its own limit.
 
-// waitingSince returns since when cmd, the oldest unanswered command of its client, has depended
-// only on holdfast.
-func (cmd *command) waitingSince() time.Duration {
-	c := cmd.client
-	if c.paused {
-		return never
-	}
-	return max(cmd.writtenAt, c.lastReplyAt, c.resumedAt)
+const (
+	// waitSlack covers holdfast's tick, late loops, the network and the sampling.
+	waitSlack = 150 * ms
+	// handoverPause is how long a reload may stop reading from a client.
+	handoverPause = 200 * ms
+// watchPause is how long a switchover may keep a WATCH from beginning.
+watchPause = 300 * ms
+	// longWait is the least wait that the totals count.
+	longWait = 100 * ms
+)
+
+// waitTimes is where a command has spent its time.
+type waitTimes struct {
+	held    time.Duration // in holdfast, also behind held commands
+	stretch time.Duration // the part of held since its client last had a master
+	absent  time.Duration // the part of stretch in which no master was in service
+
+	// These count only while it is its client's oldest command.
+	blocked     time.Duration // at a node, as it has asked for
+	silent      time.Duration // at a node that does not answer
+	confirming  time.Duration
+	stalled     time.Duration
+deferred time.Duration // for a reload or a switchover
+	unexplained time.Duration
+
+	restartedAt time.Duration
+	indirect    bool // a part was attributed by facts that may concern other commands
 }
 
-// extraTime returns how long cmd may take after a master has received it.
-func (cmd *command) extraTime() time.Duration {
-	c := cmd.client
-	if !c.acknowledges() {
-		return cmd.timeout
+// measureWait attributes the last sampleInterval of the client's unanswered commands.
+func (w *world) measureWait(c *client) {
+	if c.complete == 0 || c.paused || c.closed || c.closeReason != "" || c.stuck || w.shuttingDown {
+		return
 	}
-	return cmd.timeout + time.Duration(c.listener.AcknowledgeTimeout)
-}
-
-// checkWait checks that a command has not waited longer than max_wait for a master. The wait starts
-// again each time the command is sent to a master.
-func (w *world) checkWait(cmd *command) {
-	c, cfg := cmd.client, cmd.client.holdfast.current.cfg
-	since := max(cmd.waitingSince(), cmd.sentAt)
-	limit := c.maxWait()
-	if c.holdfast.anyProcess(true) || c.holdfast.lastChange() > since || cmd.sends > 0 || c.replicaOnly() { // a connection or a reply is given time
-		limit = max(limit, time.Duration(cfg.Sentinel.Timeout))
+	cmd, p, since := c.pending[0], c.process, w.net.Now()-sampleInterval
+	if max(cmd.writtenAt, c.resumedAt) > since {
+		return
+	}
+	t := &cmd.waits
+	had := func(matches func(*attempt) bool) bool {
+		return slices.ContainsFunc(cmd.lastAttempts(), func(a *attempt) bool {
+			found := matches(a)
+			t.indirect = t.indirect || found && a.owners > 1
+			return found
+		})
 	}
 	switch {
-	case !cmd.hasToken() || c.tunnel() || w.disturbed(stalled, since):
+	case p.sim.StalledUntil() > since:
+		t.stalled, t.indirect = t.stalled+sampleInterval, true
+	case had(func(a *attempt) bool { return a.open() && c.mayAwait(a.upstream) }):
+		t.silent += sampleInterval
+	case cmd.blocks() && had(func(a *attempt) bool { return a.open() && since < max(a.at, c.lastReplyAt)+cmd.timeout+t.silent+100*ms }):
+		t.blocked += sampleInterval
+	case c.acknowledges() && had(func(a *attempt) bool { return a.repliedAt != never && a.refusal == "" }) && w.mayAwaitConfirmation(cmd):
+		t.confirming += sampleInterval
+	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p)):
+		t.indirect = t.indirect || c.replicaOnly() && !c.knowsReplica(since-recoveryTime) && w.steadyReplicas(w.master(), since-recoveryTime, never) > 0
+		w.measureHold(c)
+	case p != c.holdfast.current && t.deferred < handoverPause, p.switchover != nil && cmd.guards != nil && t.deferred < watchPause:
+		t.deferred += sampleInterval
+	default:
+		t.unexplained += sampleInterval
+	}
+	if w.judgeWait(cmd) == violation {
+		w.checkWait(cmd)
+	}
+}
+
+// mayAwait reports whether u's node cannot answer now, and the client has no other node yet.
+func (c *client) mayAwait(u *upstream) bool {
+	p, now := c.process, c.w.net.Now()
+	silent := u.Retransmitting() || u.node.was(now-sampleInterval, func(c condition) bool { return c.silent || c.paused })
+	return silent && (!p.serving || p.view().Master == u.node.Addr() || c.replicaOnly() || c.listener.Reads != config.FromMaster)
+}
+
+// mayAwaitConfirmation applies the times of "Unconfirmed replies" in docs/acknowledge.md.
+func (w *world) mayAwaitConfirmation(cmd *command) bool {
+	c, since := cmd.client, w.net.Now()-probeTime
+	if needed := cmd.neededReplicas(); needed == 0 || !c.lackedMaster(since) && !c.lackedReplicas(needed, since, ms) {
+		return false
+	}
+	limit := time.Duration(c.listener.AcknowledgeTimeout)
+	switch hasData := cmd.script != "" || cmd.kind == kindExec || slices.Contains(cmd.args, "GET") || cmd.notKept(); {
+	case hasData && (c.lackedMaster(since) || c.hadMaster(since, func(m *node) bool { return c.holdfast.couldNotUse(m, since) || m.wasPaused(since) })):
+		limit += 30 * time.Second
+	case c.lackedReplicas(cmd.neededReplicas(), since, never):
+		limit = max(limit, c.maxWait())
+	}
+	return cmd.waits.confirming < limit
+}
+
+func (w *world) measureHold(c *client) {
+	head := c.pending[0]
+	var servedAt time.Duration
+	if before := head.previous; before != nil && !strings.HasPrefix(before.failure, "-MASTERDOWN no master for") {
+		servedAt = before.answeredAt
+	}
+	for _, a := range head.attempts {
+		if !strings.Contains(a.refusal, "NOREPLICAS") || a == head.attempts[0] || !c.process.serving {
+			servedAt = max(servedAt, a.at)
+		}
+	}
+	for _, cmd := range c.pending[:c.complete] {
+		t := &cmd.waits
+		if t.restartedAt < servedAt {
+			t.restartedAt, t.stretch, t.absent = servedAt, 0, 0
+		}
+		t.held, t.stretch = t.held+sampleInterval, t.stretch+sampleInterval
+		if !c.process.serving && !c.replicaOnly() {
+			t.absent += sampleInterval
+		}
+	}
+}
+
+func (w *world) judgeWait(cmd *command) verdict {
+	c, t := cmd.client, cmd.waits
+	slack := waitSlack + w.transferTime()
+	limit, connectLimit := c.maxWait()+slack, max(c.maxWait(), c.process.nodeTimeout())+slack
+	switch {
+	case t.unexplained > slack:
+		return violation
+	case t.held > limit && c.tunnel() && c.hadUpstream(cmd.issuedAt, func(u *upstream) bool { return u.openedAt >= c.connectedAt }):
+		return knownAs("tunnel-ignores-max-wait")
+	case t.held > limit && t.stretch <= connectLimit+limit && t.absent < t.stretch && (c.listener.AcknowledgeWithout == config.Continue || cmd.script != "" && w.minReplicas > 0):
+		return knownAs("wait-starts-again") // after the wait for replicas
+	case t.absent > limit, t.stretch > connectLimit:
+		return violation
+	case t.held > connectLimit, t.held > limit && t.stretch <= limit:
+		return knownAs("wait-starts-again")
+	case t.held > limit:
+		return exemptAs("connection-needs-time")
+	case t.held+t.silent > limit:
+		return exemptAs("silent-node")
+	}
+	return correct
+}
+
+// checkWait judges the wait of a client's oldest command.
+func (w *world) checkWait(cmd *command) {
+	c, t := cmd.client, cmd.waits
+	if c.stuck {
 		return
-	case cmd.sentAt > 0 && (w.disturbed(nodeSilent, since) || c.acknowledges()):
-		return
-	case cmd.sentAt > 0:
-		limit += cmd.timeout
 	}
-	if at := max(c.holdfast.current.connectedAt, c.holdfast.current.reconnectedAt); at > since && w.disturbed(nodeKilled|connsKilled, at) {
-		since = at // its client may have got a connection that broke before the command was sent
+	if w.net.Now()-max(cmd.writtenAt, c.lastReplyAt, c.resumedAt) > longWait && !c.paused {
+		if w.count("long waits"); !t.indirect {
+			w.count("long waits judged by their own history")
+		}
 	}
-	if w.minReplicas > 0 {
-		limit *= 2
-	}
-	if waited := w.net.Now() - since; waited > limit+waitSlack+w.transferTime() {
-		w.violate("max-wait", "%v has waited %v, with max_wait %v", cmd, waited, c.maxWait())
+	if v := w.judgeWait(cmd); v != correct {
+		c.stuck = v == violation
+		w.report(v, "max-wait", "%v, with max_wait %v, was held for %v (%v at a stretch, %v of that without a master), and waited %v for a silent node, %v for replicas and %v without a reason",
+			cmd, c.maxWait(), t.held, t.stretch, t.absent, t.silent, t.confirming, t.unexplained)
 	}
 }
 
@@ -64,23 +175,6 @@ func (w *world) transferTime() time.Duration {
 		return 400 * ms
 	}
 	return 0
-}
-
-// stuckTime is how long a command may wait while everything is healthy. It covers the backoff and
-// the priority of subscribers after a failover.
-const stuckTime = 2 * time.Second
-
-// checkNotStuck checks that a client does not wait while a master serves.
-func (w *world) checkNotStuck(c *client) {
-	if len(c.pending) == 0 || c.stuck || c.holdfast.anyProcess(false) {
-		return
-	}
-	cmd := c.pending[0]
-	since := max(cmd.waitingSince(), c.holdfast.lastChange(), w.lastDisturbed(outage|lagging))
-	if waited := w.net.Now() - since; waited > stuckTime+cmd.extraTime() {
-		c.stuck = true
-		w.violate("progress", "%v has had no reply for %v, although the cluster is healthy", cmd, waited)
-	}
 }
 
 // checkBlockedTime checks that a blocking command that was sent again waits for the rest of its
@@ -94,7 +188,7 @@ func (w *world) checkBlockedTime(cmd *command, run *execution) {
 		w.violate("blocking", "%v timed out after %v", cmd, run.at-cmd.issuedAt)
 	case timeout <= 0 || timeout > cmd.timeout:
 		w.violate("blocking", "%v was sent with the timeout %v", cmd, timeout)
-	case timeout == cmd.timeout && !shortened && cmd.sentAt-cmd.firstSentAt > 50*ms && cmd.end == cmd.client.written && !w.slowNetwork() && w.minReplicas == 0 && !w.disturbed(connLost|stalled|reloading, cmd.issuedAt):
+	case timeout == cmd.timeout && !shortened && cmd.blockedBeforeResend():
 		w.violate("blocking", "%v was sent again with its whole timeout", cmd)
 	}
 }
@@ -105,4 +199,9 @@ func (run *execution) timeout() time.Duration {
 	return time.Duration(seconds * float64(time.Second))
 }
 
-type waitTimes struct{}
+// blockedBeforeResend reports whether a node had blocked cmd for a noticeable time before its last
+// attempt, and only that one has ended.
+func (cmd *command) blockedBeforeResend() bool {
+	a := cmd.attempts[0]
+	return len(cmd.attempts) > 1 && len(cmd.runs) == 1 && cmd.runs[0].at >= cmd.attempts[1].at && min(a.repliedAt, a.ClosedAt(), cmp.Or(a.BrokeAt(), never))-a.completeAt > 50*ms && cmd.waits.silent == 0
+}

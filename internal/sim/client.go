@@ -15,7 +15,7 @@ type client struct {
 	w        *world
 	name     string
 	holdfast *holdfast
-	process  *process // that has its socket
+	clientHistory
 	listener config.Listener
 	socket   *simnet.Socket
 	onIdle   func() // called when all issued commands are answered
@@ -80,7 +80,7 @@ func (w *world) connect(name string, h *holdfast, listener int, opened func(*cli
 			}
 			return
 		}
-		c := &client{w: w, name: name, holdfast: h, process: h.current, listener: cfg, socket: s, onIdle: func() {}, onClosed: func() {}}
+		c := &client{w: w, name: name, holdfast: h, clientHistory: clientHistory{process: h.current}, listener: cfg, socket: s, onIdle: func() {}, onClosed: func() {}}
 		c.clientRecord = clientRecord{connectedAt: w.net.Now(), passwords: map[string]string{}, seen: map[string]*command{}, channels: map[string]bool{}, lastMessage: map[string]string{},
 			subscribedAt: map[string]time.Duration{}, received: map[string]bool{}}
 		w.clients[s.LocalAddr().String()] = c

@@ -21,6 +21,7 @@ type upstream struct {
 	term           int
 	openedAt       time.Duration
 	user           *client // whose token it has carried last
+	refused        bool    // the node has returned an error on it
 	control        bool    // it asks for confirmations
 
 	requests, replies frameStream
@@ -45,6 +46,14 @@ type commandHistory struct {
 	previous *command // of its client, if that was unanswered when this one was issued
 	failure  string   // its reply, if that is an error and not the command's own result
 	waits    waitTimes
+}
+
+// clientHistory is what has happened to a client inside holdfast.
+type clientHistory struct {
+	process         *process
+	formerProcesses []*process
+	expiredAt       time.Duration // when it last got -MASTERDOWN
+	movedAt         time.Duration
 }
 
 // holdfastHistory has the connections of all processes of a holdfast.
@@ -74,8 +83,8 @@ func (s *frameStream) write(b []byte, found func(frame string)) {
 // recordSocket records that a loop of p has taken over a socket.
 func (w *world) recordSocket(p *process, s *simnet.Socket) {
 	h, addr := p.owner, s.RemoteAddr().String()
-	if c := w.clients[addr]; c != nil {
-		c.process = p
+	if c := w.clients[addr]; c != nil && c.process != nil && c.process != p {
+		c.formerProcesses, c.process, c.movedAt = append(c.formerProcesses, c.process), p, w.net.Now()
 	}
 	if n := w.nodeAt(addr); n != nil && h.bySocket[s] == nil {
 		if h.bySocket == nil {
@@ -131,14 +140,25 @@ func (a *attempt) matchByText(frame string) {
 	}
 	rewritten := name == "SCAN" || name == "HELLO" || name == "AUTH" || name == "WAIT"
 	for _, c := range a.by.owner.clients {
+		found := false
 		for _, cmd := range c.pending {
-			if cmd.args[0] == name && (rewritten || slices.EqualFunc(cmd.args, words, func(arg string, word respclient.Reply) bool { return arg == word.Text })) ||
-				name == "DISCARD" && cmd.kind == kindExec {
-				cmd.attempts = append(cmd.attempts, a)
-				a.owners++
+			matches := cmd.args[0] == name && (rewritten || slices.EqualFunc(cmd.args, words, func(arg string, word respclient.Reply) bool { return arg == word.Text }))
+			if (matches || name == "DISCARD" && cmd.kind == kindExec) && c.closeReason == "" && !cmd.isAtNode() {
+				cmd.attempts, found = append(cmd.attempts, a), true
+			}
+			if cmd.kind == kindPop && !c.tunnel() && slices.ContainsFunc(cmd.attempts, (*attempt).open) {
+				break // holdfast sends nothing behind it
 			}
 		}
+		if found {
+			a.owners++
+		}
 	}
+}
+
+// isAtNode reports whether cmd is a WAIT that is known to be in progress.
+func (cmd *command) isAtNode() bool {
+	return cmd.kind == kindWait && cmd == cmd.client.pending[0] && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.owners == 1 && a.open() })
 }
 
 func (w *world) recordReplies(u *upstream, b []byte) {
@@ -148,7 +168,7 @@ func (w *world) recordReplies(u *upstream, b []byte) {
 		}
 		a := u.unanswered[0]
 		if a.repliedAt, u.unanswered = w.net.Now(), u.unanswered[1:]; frame[0] == '-' {
-			a.refusal = frame
+			a.refusal, u.refused = frame, true
 		}
 	})
 }
@@ -159,7 +179,7 @@ func (cmd *command) recordIssued() {
 	if n := len(c.pending); n > 0 {
 		cmd.previous = c.pending[n-1]
 	} else if !slices.Contains(c.holdfast.clients, c) {
-		c.holdfast.clients = append(slices.DeleteFunc(c.holdfast.clients, func(c *client) bool { return c.closed }), c)
+		c.holdfast.clients = append(slices.DeleteFunc(c.holdfast.clients, func(c *client) bool { return c.closed && c.closeReason != "" }), c)
 	}
 }
 

@@ -14,6 +14,7 @@ const sampleInterval = 20 * ms
 type condition struct {
 	master  bool
 	silent  bool // down, frozen or running a slow script
+	busy    bool // it answers -BUSY
 	loading bool
 	paused  bool
 	full    bool
@@ -26,12 +27,12 @@ type nodeHistory struct{ periods []period }
 
 type period struct {
 	condition
-	end time.Duration // never for the last
+	start, end time.Duration // the last never ends
 }
 
 func (w *world) conditionOf(n *node) condition {
 	const room = 3 // for short connections between two samples
-	c := condition{master: n.IsMaster(), silent: !n.Responsive(), loading: n.Loading(), paused: n.WritesPaused(), full: n.Full(room), delay: n.Lag()}
+	c := condition{master: n.IsMaster(), silent: !n.Responsive(), busy: n.Busy(), loading: n.Loading(), paused: n.WritesPaused(), full: n.Full(room), delay: n.Lag()}
 	if m := w.nodeAt(n.MasterAddr()); m != nil && n.LinkUp() && n.Responsive() && n.Host.Reaches(m.Host) {
 		c.source = m
 	}
@@ -47,12 +48,22 @@ func (w *world) recordConditions() {
 		if last >= 0 {
 			n.periods[last].end = w.net.Now()
 		}
-		n.periods = append(n.periods, period{c, never})
+		n.periods = append(n.periods, period{c, w.net.Now(), never})
 	}
 }
 
 func (w *world) sample() {
 	w.recordConditions()
+	for _, s := range w.sentinels {
+		if !s.Prompt() || s.LackedMaster(w.net.Now()) {
+			w.sentinelFailedAt[s] = w.net.Now()
+		}
+	}
+	for _, h := range w.holdfasts {
+		for _, c := range h.clients {
+			w.measureWait(c)
+		}
+	}
 	w.net.After(sampleInterval, w.sample)
 }
 

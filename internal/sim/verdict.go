@@ -46,3 +46,50 @@ func (w *world) countListed(name string) {
 	}
 	w.count(name)
 }
+
+// verdict is a decision that is not reported yet. The zero value is a violation.
+type verdict struct {
+	grade grade
+	name  string // of the exemption or the known fault
+}
+
+type grade uint8
+
+const (
+	gradeViolation grade = iota
+	gradeKnownFault
+	gradeExempt
+	gradeCorrect
+)
+
+var violation, correct = verdict{}, verdict{grade: gradeCorrect}
+
+func exemptAs(name string) verdict { return verdict{gradeExempt, name} }
+func knownAs(name string) verdict  { return verdict{gradeKnownFault, name} }
+
+// when returns v if the condition holds, and a violation otherwise.
+func (v verdict) when(condition bool) verdict {
+	if condition {
+		return v
+	}
+	return violation
+}
+
+// or returns the better of two explanations.
+func (v verdict) or(other verdict) verdict {
+	if other.grade > v.grade {
+		return other
+	}
+	return v
+}
+
+func (w *world) report(v verdict, check, format string, args ...any) {
+	switch v.grade {
+	case gradeViolation:
+		w.violate(check, format, args...)
+	case gradeKnownFault:
+		w.knownFault(v.name, check, format, args...)
+	case gradeExempt:
+		w.exempt(v.name, fmt.Sprintf(format, args...))
+	}
+}

@@ -50,15 +50,16 @@ type world struct {
 	sentRequests []*request
 
 	disturbances
-	afterExecution func(*command, *execution)    // a fault that waits for a command; may be nil
-	afterStep      func(*process, string)        // likewise for a step of holdfast
-	afterSelection func(*sentinelmodel.Failover) // and for the next selection of a replica
-	minority       minority
-	aloneSince     time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
-	busyUntil      time.Duration // clients hardly pause until then
-	winding        bool          // no more faults begin, and clients finish their work
-	idle           bool          // the clients have finished
-	shuttingDown   bool
+	sentinelFailedAt map[*sentinelmodel.Sentinel]time.Duration // when each was last silent or slow
+	afterExecution   func(*command, *execution)                // a fault that waits for a command; may be nil
+	afterStep        func(*process, string)                    // likewise for a step of holdfast
+	afterSelection   func(*sentinelmodel.Failover)             // and for the next selection of a replica
+	minority         minority
+	aloneSince       time.Duration // since when all Sentinels have been gone, if the cluster was healthy then; otherwise never
+	busyUntil        time.Duration // clients hardly pause until then
+	winding          bool          // no more faults begin, and clients finish their work
+	idle             bool          // the clients have finished
+	shuttingDown     bool
 }
 
 // node is a Redis node with what the checks know about it.
@@ -101,6 +102,7 @@ func newWorld(n *simnet.Net, s settings) *world {
 		w.violate("progress", "holdfast does not serve a healthy cluster")
 	}
 	w.watch()
+	w.sentinelFailedAt = map[*sentinelmodel.Sentinel]time.Duration{}
 	w.sample()
 	return w
 }
@@ -216,7 +218,7 @@ func (w *world) healthy() bool {
 
 const watchInterval = 100 * ms
 
-// watch samples the state of the cluster, and looks for clients that wait without a reason.
+// watch samples the state of the cluster.
 func (w *world) watch() {
 	now, m := w.net.Now(), w.master()
 	for _, n := range w.nodes {
@@ -236,11 +238,6 @@ func (w *world) watch() {
 	}
 	if !w.healthy() {
 		w.disturb(unsettled)(watchInterval)
-	}
-	for _, app := range w.applications {
-		if app.client != nil {
-			w.checkNotStuck(app.client)
-		}
 	}
 	w.net.After(watchInterval, w.watch)
 }

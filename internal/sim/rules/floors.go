@@ -12,4 +12,5 @@ var Floors = []Floor{
 	{"failovers", 1000, ""},
 
 	// Errors, waits and closes.
+	{"long waits judged by their own history", 90, "long waits"},
 }

@@ -8,7 +8,7 @@ import "time"
 func (s *Socket) ClosedAt() time.Duration { return s.closedAt }
 
 // BrokeAt returns when the peer closed the connection or it failed, if this end had not begun to
-// close it by then. Otherwise it returns 0.
+// close it by then. Giving up after repeated retransmissions counts too. Otherwise it returns 0.
 func (s *Socket) BrokeAt() time.Duration { return s.brokeAt }
 
 // Retransmitting reports whether either end is waiting to send a lost segment again.

@@ -141,6 +141,9 @@ func (s *Socket) Close() {
 	if s.closed {
 		return
 	}
+	if max(s.retransmits, s.peer.retransmits) > 1 {
+		s.recordBreak()
+	}
 	s.closed, s.closedAt, s.OnReady = true, s.net.Now(), nil
 	s.peer.recordBreak()
 	if len(s.in) > 0 || s.resetOnClose {

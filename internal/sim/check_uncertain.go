@@ -1,0 +1,169 @@
+//go:build sim
+
+package sim
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/sentinel"
+)
+
+// maxResends is how often holdfast sends a command again before it suspects the command.
+const maxResends = 3
+
+// judgeUncertain allows -UNCERTAIN if the connection that carried cmd broke or its master was
+// replaced, and cmd cannot be sent again.
+func (w *world) judgeUncertain(cmd *command) (v verdict) {
+	c, attempts := cmd.client, cmd.lastAttempts()
+	repeatable := !cmd.writes() || c.replicaOnly() && cmd.script == "" && cmd.args[0] != "PUBLISH"
+	if tx := cmp.Or(cmd.tx, cmd.guards); tx != nil { // it has the fate of its EXEC
+		i := slices.IndexFunc(c.pending, func(other *command) bool { return other.tx == tx && other.kind == kindExec })
+		if repeatable = i < 0 || len(c.pending[i].attempts) == 0 || !slices.ContainsFunc(tx.members, (*command).writes); !repeatable {
+			attempts = c.pending[i].attempts
+		}
+	}
+	if cmd.kind == kindPop { // an earlier master may have popped an element
+		attempts = cmd.attempts
+		refused := len(attempts) > 0 && attempts[len(attempts)-1].refusal != ""
+		repeatable = c.process.cfg.Failover.ReissueBlocking && !c.left && !refused && !cmd.mayHaveExpired() && !cmd.followsRefused() && !cmd.exceedsHoldBytes() &&
+			!slices.ContainsFunc(attempts, w.answeredAfterSelection)
+	}
+	for _, a := range attempts {
+		v = v.or(w.judgeInterruption(cmd, a))
+	}
+	switch {
+	case v == violation && cmd.kind == kindPop && !repeatable:
+		return knownAs("reload-makes-pop-uncertain").when(c.movedAt >= cmd.issuedAt)
+	case v == violation || !repeatable:
+		return v
+	case cmd.notKept():
+		return exemptAs("too-large-to-resend")
+	case c.brokenUpstreams(max(c.lastResultAt, c.connectedAt)) > maxResends:
+		return exemptAs("command-may-harm-node")
+	}
+	silentNodes := 0
+	for _, a := range cmd.attempts {
+		if cmd.kind == kindScan && a.repliedAt == never && a.ClosedAt()-a.at >= 250*ms {
+			silentNodes++
+		}
+	}
+	return exemptAs("command-may-harm-node").when(silentNodes > 1)
+}
+
+// judgeInterruption judges that the client does not get the node's reply to a.
+func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
+	c := cmd.client
+	unanswered := a.repliedAt == never || a.Closed() && c.mayHaveUnreadReplies(a)
+	switch {
+	case w.isRecoverable(cmd, a):
+		return violation
+	case unanswered && a.BrokeAt() > 0, unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
+		return correct
+	case a.behindRefusal(cmd):
+		return exemptAs("ran-out-of-order")
+	case !unanswered:
+		return violation
+	case c.leftWithoutRunID(a.upstream):
+		return knownAs("missing-run-id-drops-connections")
+	case cmd.exceedsHoldBytes():
+		return knownAs("hold-limit-drops-replies")
+	}
+	return exemptAs("unanswered-at-deadline").when(slices.ContainsFunc(c.pending, (*command).mayHaveExpired))
+}
+
+// isRecoverable reports whether "Writes paused before a failover" in docs/promises.md covers a.
+func (w *world) isRecoverable(cmd *command, a *attempt) bool {
+	const checkTime = 100 * ms
+	c, p, n := cmd.client, a.by, a.node
+	i := slices.IndexFunc(p.views, func(v *sentinel.View) bool { return w.net.TimeOf(v.Since) >= a.at })
+	if i < 1 || p.views[i].State != sentinel.Fenced || p.views[i-1].RunID == "" || cmd.kind != kindWrite || c.replicaOnly() {
+		return false
+	}
+	fencedAt := w.net.TimeOf(p.views[i].Since)
+	end := fencedAt + checkTime
+	resumed := slices.ContainsFunc(p.views[i:], func(v *sentinel.View) bool { return v.Serving() && w.net.TimeOf(v.Since) < end })
+	paused := slices.ContainsFunc(n.periods, func(d period) bool {
+		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
+	})
+	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && w.killsSince(a.at) == 0
+	return paused && !resumed && undisturbed && !cmd.notKept() && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
+}
+
+// leftWithoutRunID reports whether the client's View has changed while u was open, and a probe was
+// refused the run id of u's node.
+func (c *client) leftWithoutRunID(u *upstream) bool {
+	return c.hadView(u.openedAt, func(v *sentinel.View) bool { return v.Serving() && v.RunID == "" && v.Master == u.node.Addr() }) &&
+		c.hadView(u.openedAt, func(v *sentinel.View) bool { return c.w.net.TimeOf(v.Since) >= u.openedAt })
+}
+
+// mayHaveUnreadReplies reports whether holdfast may have closed a's connection with the reply unread.
+func (c *client) mayHaveUnreadReplies(a *attempt) bool {
+	return a.ClosedAt()-a.repliedAt <= 2*c.w.network.LateBy || a.by.sim.StalledUntil() >= a.repliedAt || c.paused || c.resumedAt >= a.at
+}
+
+// leftReplacedNode reports whether u's node has lost the role for which the client used it.
+func (w *world) leftReplacedNode(c *client, u *upstream) bool {
+	if c.replicaOnly() {
+		return c.mayLackReplica(cmp.Or(u.ClosedAt(), w.net.Now()))
+	}
+	return u.node.term != u.term || u.node.wasReplica(u.openedAt+sampleInterval) ||
+		c.hadView(u.openedAt, func(v *sentinel.View) bool { return v.Serving() && v.Master != u.node.Addr() })
+}
+
+// answeredAfterSelection reports whether another node may have been promoted when holdfast read the
+// reply to a.
+func (w *world) answeredAfterSelection(a *attempt) bool {
+	if a.repliedAt == never {
+		return false
+	}
+	readAt := a.repliedAt + 2*w.network.LateBy
+	if until := a.by.sim.StalledUntil(); until >= a.at {
+		readAt = max(readAt, until)
+	}
+	if c := a.user; c != nil && (c.paused || c.resumedAt >= a.at) {
+		readAt = w.net.Now()
+	}
+	return a.node.wasReplica(a.at+sampleInterval) && readAt-a.at > sampleInterval || w.mayBeReplaced(a.upstream, a.at, readAt)
+}
+
+// mayBeReplaced reports whether a failover that had not ended at from may have promoted another node
+// in place of u's by the time to.
+func (w *world) mayBeReplaced(u *upstream, from, to time.Duration) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		const promotionTime = 40 * ms // the least that a Sentinel needs
+		running := f.Stage != sentinelmodel.Aborted || from < f.electedAt+w.sentinel.FailoverTimeout
+		return f.Old == u.node && running && f.oldTerm == u.term && to >= f.electedAt+promotionTime
+	})
+}
+
+// behindRefusal reports whether the node has refused an earlier command of the client on the
+// connection of a, after a was sent.
+func (a *attempt) behindRefusal(cmd *command) bool {
+	for earlier := cmd.previous; earlier != nil; earlier = earlier.previous {
+		if slices.ContainsFunc(earlier.attempts, func(e *attempt) bool {
+			return e.upstream == a.upstream && e.refusal != "" && (e.refusal != earlier.failure || len(earlier.attempts) > 1) && e.at <= a.at
+		}) {
+			return true
+		}
+	}
+	return false
+}
+
+// mayUse reports whether u may have been the client's connection at its end.
+func (c *client) mayUse(u *upstream) bool {
+	return !u.control && (!u.Closed() || u.ClosedAt() >= c.connectedAt)
+}
+
+// brokenUpstreams returns at how many different times a connection that may be the client's broke.
+func (c *client) brokenUpstreams(since time.Duration) int {
+	times := map[time.Duration]bool{}
+	for _, u := range c.holdfast.upstreams {
+		if c.mayUse(u) && u.BrokeAt() > 0 && u.ClosedAt() >= since {
+			times[u.BrokeAt()] = true
+		}
+	}
+	return len(times)
+}

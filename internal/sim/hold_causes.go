@@ -1,0 +1,189 @@
+//go:build sim
+
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/sentinel"
+)
+
+// Why one process, or one client, may have had to wait. Each function covers the time from since
+// until now.
+
+const (
+	// backoffTime is holdfast's longest pause between two attempts.
+	backoffTime = 500 * ms
+	// slotTime is how long holdfast keeps a free slot of a full node for a shared connection.
+	slotTime = 1100 * ms
+	// probeTime is how long holdfast may take to learn of a change by polling.
+	probeTime = 1200 * ms
+)
+
+func (p *process) nodeTimeout() time.Duration { return time.Duration(p.cfg.Sentinel.Timeout) }
+
+func (p *process) loginRefused() bool {
+	return string(p.cfg.Redis.Password) != p.w.passwords[holdfastUser]
+}
+
+// hadView reports whether a process that has had the client has had a matching View.
+func (c *client) hadView(since time.Duration, matches func(*sentinel.View) bool) bool {
+	for _, p := range append(slices.Clip(c.formerProcesses), c.process) {
+		for _, v := range slices.Backward(p.views) {
+			if (p == c.process || c.movedAt >= since) && matches(v) {
+				return true
+			}
+			if c.w.net.TimeOf(v.Since) < since {
+				break
+			}
+		}
+	}
+	return false
+}
+
+func (c *client) lackedMaster(since time.Duration) bool {
+	return c.hadView(since, func(v *sentinel.View) bool { return !v.Serving() })
+}
+
+// hadMaster reports whether a matching node has been the client's master.
+func (c *client) hadMaster(since time.Duration, matches func(*node) bool) bool {
+	return c.hadView(since, func(v *sentinel.View) bool {
+		n := c.w.nodeAt(v.Master)
+		return n != nil && matches(n)
+	})
+}
+
+// couldNotUse reports whether n has failed to give h a connection or a reply.
+func (h *holdfast) couldNotUse(n *node, since time.Duration) bool {
+	since = max(since, 1)
+	return n.was(since, func(c condition) bool { return c.silent || c.loading || c.full }) || n.StartedAt() >= since ||
+		!h.host.Reaches(n.Host) || h.host.DelayedUntil(n.Host) >= since || h.host.LastBreak(n.Host) >= since
+}
+
+func (n *node) wasReplica(since time.Duration) bool {
+	return n.was(since, func(c condition) bool { return !c.master })
+}
+
+func (n *node) wasPaused(since time.Duration) bool {
+	return n.was(since, func(c condition) bool { return c.paused })
+}
+
+// steadyReplicas returns how many nodes have followed master all the time, with at most this lag.
+func (w *world) steadyReplicas(master *node, since, lag time.Duration) int {
+	return w.countNodes(func(n *node) bool {
+		return n.StartedAt() <= max(since, 0) && !n.was(since, func(c condition) bool { return c.source != master || c.delay > lag })
+	})
+}
+
+// mayLackMaster reports whether there is a reason for p not to serve now.
+func (w *world) mayLackMaster(p *process) bool {
+	now, h, m := w.net.Now(), p.owner, w.master()
+	since := now - probeTime
+	unheard := func(s *sentinelmodel.Sentinel) bool { return h.missedSentinel(s, now-recoveryTime) }
+	named := w.nodeAt(p.view().Master)
+	switch {
+	case p.switchover != nil, p.startedAt >= since, p.sim.StalledUntil() >= since:
+		return true
+	case h.couldNotUse(m, since), m.wasReplica(now - 200*ms), m.wasReplica(since) && !m.wasPromoted(w, since):
+		return true
+	case w.requests && m.term == m.restartedInTerm: // it may lack data; see checkNotOutdated
+		return true
+	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == "" || w.steadyReplicas(m, now-recoveryTime, never) < len(w.nodes)-1):
+		return true // it cannot know the master, or may be on the minority side
+	}
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		switch {
+		case f.Stage < sentinelmodel.Switched, f.switchedAt != never && f.switchedAt+w.sentinel.HelloDelay >= now-200*ms:
+			return true
+		case f.Stage == sentinelmodel.Aborted:
+			return now < f.electedAt+w.fenceTimeout()+probeTime || f.promotedAt != never && now < f.promotedAt+revocationTime
+		}
+		return now < f.promotedAt+revocationTime && slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
+			return s.ConfigEpoch() < f.Epoch || h.missedSentinel(s, f.electedAt-recoveryTime)
+		})
+	})
+}
+
+func (n *node) wasPromoted(w *world, since time.Duration) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.New == n && f.promotedAt != never && f.promotedAt >= since })
+}
+
+// missedSentinel reports whether h may have lacked a reply or an event of s.
+func (h *holdfast) missedSentinel(s *sentinelmodel.Sentinel, since time.Duration) bool {
+	return !h.host.Reaches(s.Host) || max(h.host.DelayedUntil(s.Host), h.host.LastBreak(s.Host), h.current.w.sentinelFailedAt[s]) >= max(since, 1)
+}
+
+// neededReplicas returns how many replicas the listener's settings need for cmd.
+func (cmd *command) neededReplicas() int {
+	c := cmd.client
+	switch writes := cmd.writes() || cmd.tx != nil || cmd.guards != nil; {
+	case !writes && !(c.strong() && c.acknowledges()):
+		return 0
+	case c.listener.Acknowledge == config.AckAll:
+		return len(c.w.nodes) - 1
+	case c.acknowledges():
+		return int(c.listener.Acknowledge)
+	case c.listener.MaxUnreplicated > 0:
+		return 1
+	}
+	return 0
+}
+
+// lackedReplicas reports whether the client's master has had fewer than needed replicas with at most
+// this lag, or holdfast could not ask it for them.
+func (c *client) lackedReplicas(needed int, since, lag time.Duration) bool {
+	return needed > 0 && (c.loginRefused(since) || c.hadMaster(since, func(m *node) bool {
+		return c.w.steadyReplicas(m, since, lag) < needed || c.holdfast.couldNotUse(m, since) || m.wasPaused(since)
+	}))
+}
+
+// loginRefused reports whether the nodes have refused the login of the client's process.
+func (c *client) loginRefused(since time.Duration) bool {
+	return c.process.loginRefused() || c.movedAt >= since && slices.ContainsFunc(c.formerProcesses, (*process).loginRefused)
+}
+
+// mayLackReplica reports whether a listener with role: replica may have been without one, or have
+// changed it.
+func (c *client) mayLackReplica(since time.Duration) bool {
+	m := c.w.master()
+	since -= recoveryTime
+	unusable := func(n *node) bool {
+		return n.was(since, func(c condition) bool { return c.source != m }) || c.holdfast.couldNotUse(n, since)
+	}
+	if c.lackedMaster(since) || c.loginRefused(since) || c.holdfast.couldNotUse(m, since) {
+		return true
+	}
+	if c.knowsReplica(since) {
+		return slices.ContainsFunc(c.holdfast.upstreams, func(u *upstream) bool { return c.listenerUsed(u, since) && unusable(u.node) })
+	}
+	return slices.ContainsFunc(c.w.nodes, func(n *node) bool { return n != m && unusable(n) })
+}
+
+// knowsReplica reports whether a token has shown which replica the client's listener uses.
+func (c *client) knowsReplica(since time.Duration) bool {
+	return slices.ContainsFunc(c.holdfast.upstreams, func(u *upstream) bool { return c.listenerUsed(u, since) && u.openedAt <= since })
+}
+
+func (c *client) listenerUsed(u *upstream, since time.Duration) bool {
+	return u.user != nil && u.user.listener.Address == c.listener.Address && (!u.Closed() || u.ClosedAt() >= since)
+}
+
+// mayBeHeld reports whether the client's commands may have had to wait in holdfast.
+func (c *client) mayBeHeld(since time.Duration) bool {
+	if c.replicaOnly() {
+		return c.mayLackReplica(since)
+	}
+	needed := 0
+	for _, cmd := range c.pending {
+		if needed = max(needed, cmd.neededReplicas()); cmd.writes() || cmd.tx != nil {
+			needed = max(needed, c.w.minReplicas)
+		}
+	}
+	return c.lackedMaster(since) || c.lackedReplicas(needed, since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
+		c.hadMaster(since-backoffTime, func(m *node) bool {
+			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
+		})
+}

@@ -1,0 +1,136 @@
+//go:build sim
+
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+)
+
+// The world's checks judge the errors, waits and closes of these scenarios.
+
+func requireLogins(s *settings)     { s.logins = true }
+func requireOneReplica(s *settings) { s.minReplicas, s.sentinel.ConvertAfter = 1, time.Hour }
+
+func TestCommandHasOneDeadline(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.fenceMaster()
+		sent := c.send(c.pop)
+		s.net.Sleep(1500 * ms)
+		s.second.PauseWrites(time.Second)
+		s.finishFailover()
+		s.await("the command to be sent", func() bool { return sent[0].sends > 0 })
+		s.second.Kill()
+		c.do()
+	}, withMaxWait(2*time.Second))
+}
+
+func TestTunnelWaitsAtMostMaxWait(t *testing.T) {
+	runScenario(t, config.Tunnel, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.get)
+		s.fenceMaster()
+		c.send(c.get)
+		s.net.Sleep(3 * time.Second)
+		s.abortFailover()
+		c.do()
+	}, withMaxWait(time.Second))
+}
+
+func TestReloadKeepsWaitForReplicasOfNewMaster(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.fenceMaster()
+		s.finishFailover()
+		s.reloadAndWait()
+		c.do(c.overwrite)
+	}, withMaxWait(5*time.Second), requireOneReplica)
+}
+
+func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.fenceMaster()
+s.finishFailover()
+c.send(c.pop)
+s.net.Sleep(tick)
+s.reloadAndWait()
+c.do()
+}, withMaxWait(5*time.Second), requireOneReplica)
+}
+
+func TestRefusedLoginKeepsConnections(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.login, c.subscribe)
+		s.setPassword(holdfastUser)
+		for _, conn := range s.first.Conns() {
+			if conn.User == holdfastUser {
+				conn.Kill()
+			}
+		}
+		s.net.Sleep(3 * time.Second)
+	}, requireLogins)
+}
+
+func TestExpiredCommandKeepsSubscription(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.subscribeAndRead)
+		s.first.Freeze()
+		c.send(c.get)
+		s.fenceMaster()
+		c.do(c.get)
+		s.first.Thaw()
+		s.abortFailover()
+		s.net.Sleep(time.Second)
+	}, withMaxWait(time.Second))
+}
+
+func TestHoldLimitAwaitsWritesInFlight(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.get)
+		s.first.Freeze()
+		c.send(c.overwrite)
+		s.fenceMaster()
+		c.add(kindWrite, "SET", largeKey, "#"+padding).large = true
+		c.send()
+		s.net.Sleep(100 * ms)
+		s.first.Thaw()
+		s.net.Sleep(tick)
+		s.finishFailover()
+		c.do()
+	}, withSection("hold: {max_bytes: 64KiB}"))
+}
+
+// restartUnseen restarts the master while it refuses the probes. before runs with a client that has
+// its own login.
+func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
+	s.setPassword(holdfastUser)
+	s.first.KillClients()
+	s.net.Sleep(3 * time.Second)
+	c := s.dialChecked(0, 0)
+	c.do(c.login)
+	before(c)
+	s.killNode(s.first, 0, redismodel.AppendOnly)
+	s.net.Sleep(time.Second)
+	return c
+}
+
+func TestUnseenRestartKeepsClient(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.restartUnseen(func(c *checkedConn) { c.do(c.get) })
+	}, requireLogins)
+}
+
+func TestUnseenRestartKeepsScripts(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.restartUnseen(func(c *checkedConn) { c.do(c.script, c.script, c.script) })
+		c.do(c.script, c.script, c.script)
+	}, requireLogins)
+}
