@@ -4,9 +4,9 @@ package sim
 
 import (
 	"slices"
+	"strings"
 	"time"
 
-	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
 )
@@ -17,11 +17,10 @@ const lastMessage = "last"
 func (w *world) checkProgress() {
 	n := w.net
 	n.Logf("world", "no more faults")
-	if !n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) && w.healthy() }) {
-		w.count("clusters that did not recover")
-		if (w.switchovers || w.requests) && !w.healthy() {
-			w.violate("no-master", "the cluster is not healthy three minutes after the last fault")
-		}
+	// A fault may outlast this wait, as a changed password does while an old process has clients.
+	n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) && w.healthy() })
+	if !w.healthy() {
+		w.violate("no-master", "the cluster is not healthy three minutes after the last fault")
 		return
 	}
 	if !n.Await(recoveryTime, w.allServing) {
@@ -83,37 +82,20 @@ func (w *world) checkCounters() {
 	}
 }
 
-// checkHistory checks the whole run: transactions are atomic, and if no loss was allowed, there is
-// none and the registers are linearizable.
+// checkHistory checks what only the whole run shows.
 func (w *world) checkHistory() {
-	master := w.master()
-	mayLose := w.disturbed(nodeKilled|demotedByHand, 0) || slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.spoiled || f.end != nil || f.Late })
-	anyLost := false
 	for _, cmd := range w.commands {
 		if cmd.kind == kindMulti {
 			w.checkAtomic(cmd.tx)
 		}
-		for _, run := range cmd.runs {
-			lost := run.Entry != nil && !master.Has(run.Entry)
-			if anyLost = anyLost || lost; lost && (!mayLose || w.losesNothing) && run == cmd.answeredBy {
-				w.violate("lost-write", "%v was acknowledged, and the last master lacks it", cmd)
-			}
+		if strings.Contains(cmd.failure, "(max_unreplicated)") {
+			w.count("writes refused by max_unreplicated")
 		}
 	}
-	if len(w.result.Violations) > 0 {
-		return // the search for an order that does not exist can take very long
-	}
-	if w.losesNothing || !anyLost && (!mayLose || w.hadOneMasterAtATime()) {
+	w.checkLosses()
+	if len(w.result.Violations) == 0 { // the search for an order that does not exist can take very long
 		w.checkLinearizable()
 	}
-}
-
-// hadOneMasterAtATime reports whether every holdfast has left each master before the next one
-// was promoted, and no master has been without its writes for a while.
-func (w *world) hadOneMasterAtATime() bool {
-	return !w.disturbed(dataReset|demotedByHand|partitioned|eventsLost|holdfastDown, 0) && !slices.ContainsFunc(w.failovers, func(f *failover) bool {
-		return f.end != nil || f.Late || f.Stage == sentinelmodel.Aborted && f.promotedAt != never || f.promotedAt != never && f.exceedsFence()
-	})
 }
 
 // checkAtomic checks that a transaction that wrote something ran with all its commands.

@@ -18,7 +18,8 @@ type request struct {
 	by           *process
 	from         netip.AddrPort
 	at           time.Duration
-	switchover   bool
+	switchover   *switchover             // nil after a crash
+	unlinked     bool                    // no replica had been receiving the writes of the master before its crash
 	afterRestart bool                    // the master was running as a master
 	failover     *sentinelmodel.Failover // that it has started, or nil
 }
@@ -26,14 +27,26 @@ type request struct {
 // onConnWrite records what a process writes outside its loops.
 func (w *world) onConnWrite(p *process, s *simnet.Socket, text string) {
 	if strings.Contains(text, "\r\nFAILOVER\r\n") {
-		r := &request{by: p, from: s.LocalAddr(), at: w.net.Now(), switchover: p.switchover != nil && !p.switchover.asked}
+		r := &request{by: p, from: s.LocalAddr(), at: w.net.Now()}
 		w.net.Logf(p.name, "sends SENTINEL FAILOVER to %v", s.RemoteAddr())
-		if w.sentRequests = append(w.sentRequests, r); r.switchover {
-			p.switchover.asked = true
+		if w.sentRequests = append(w.sentRequests, r); p.switchover != nil && !p.switchover.asked {
+			r.switchover, p.switchover.asked = p.switchover, true
 		} else {
 			w.count("requests")
-			r.afterRestart = w.master().Running() && w.master().IsMaster()
+			m := w.master()
+			r.afterRestart = m.Running() && m.IsMaster()
+			r.unlinked = !m.Running() && w.findNode(func(n *node) bool {
+				return n.wasBetween(m.killedAt-probeTime, m.killedAt, func(c condition) bool { return c.source == m })
+			}) == nil
 			w.checkRequest(r)
+		}
+	}
+	if strings.Contains(text, "\r\nPSUBSCRIBE\r\n") {
+		w.watchEvents(p, s)
+	}
+	if strings.Contains(text, "\r\nREPLICAOF\r\n") {
+		if n := w.nodeAt(s.RemoteAddr().String()); n != nil {
+			n.reconfiguredAt = w.net.Now()
 		}
 	}
 	if w.switchovers || w.requests {
@@ -60,14 +73,15 @@ func (w *world) checkRequest(r *request) {
 		w.violate("request", "%s asks for a failover with on_crash: wait", p.name)
 	case r.afterRestart:
 		// After a restart the replicas are about to lose their data, so any of them is better than waiting.
-		if w.findNode(func(n *node) bool { return n.Last() != nil && !master.Has(n.Last()) }) == nil &&
-			now-master.StartedAt() > maxCheckAge+w.redis.LoadTime && !w.disturbed(dataReset|demotedByHand|partitioned|eventsLost, now-2*maxCheckAge-w.redis.SyncDelay) {
+		since := now - maxCheckAge
+		if w.findNode(func(n *node) bool { return !master.History().Extends(n.stateAt(since).data) }) == nil &&
+			master.StartedAt() < since-w.redis.LoadTime && !master.wasReplica(since) {
 			w.violate("request", "%s asks for a failover, although %s runs and has all data", p.name, master.Host.Name)
 		}
 	default:
 		for _, s := range w.sentinels {
 			choice, _ := s.Choice().(*node)
-			if choice == nil || !s.Responsive() || w.disturbed(partitioned, now-maxCheckAge) {
+			if choice == nil || !s.Responsive() || w.wasCut(p.owner.host, s.Host, now-maxCheckAge, now) {
 				continue
 			}
 			if better := w.betterReplica(master, choice); better != nil && choice.Running() {
@@ -80,17 +94,24 @@ func (w *world) checkRequest(r *request) {
 // checkRequestedPromotion checks that a requested failover keeps the writes of all replicas.
 func (w *world) checkRequestedPromotion(f *failover) {
 	r, old, promoted := w.requestOf(f.Failover), f.Old.(*node), f.New.(*node)
-	if r == nil || r.switchover || w.killsSince(r.at) > 1 || w.disturbed(partitioned|replicaFrozen, r.at-maxCheckAge) {
+	if r == nil || r.switchover != nil {
 		return
 	}
-	switch better := w.betterReplica(old, promoted); {
-	case better == nil:
-	case r.afterRestart && w.preferredReplica: // holdfast cannot wait then
+	better, since := w.betterReplica(old, promoted), r.at-maxCheckAge
+	if better == nil {
+		return
+	}
+	v := violation
+	switch {
+	case better.was(since, isSilent) || w.wasCut(f.Leader.Host, better.Host, since, never):
+		v = exemptAs("absent-replica-promoted")
+	case promoted.StartedAt() > since, r.afterRestart && promoted.Priority < better.Priority: // the replicas are about to copy the master, so holdfast cannot wait
+		v = exemptAs("restart-without-data")
 	case (r.afterRestart || old.StartedAt() > r.at) && promoted.ReplicationIDs()[1] != better.ReplicationIDs()[0]:
 		// It has copied the restarted master, or is an earlier master with an offset in another stream.
-	default:
-		w.violate("lost-write", "the requested failover promotes %s, which lacks writes that %s has", promoted.Host.Name, better.Host.Name)
+		v = exemptAs("restart-without-data")
 	}
+	w.report(v, "lost-write", "the requested failover promotes %s, which lacks writes that %s has", promoted.Host.Name, better.Host.Name)
 }
 
 // betterReplica returns a working replica of master that has writes that n lacks, or nil.
@@ -109,13 +130,15 @@ func (w *world) onRequest(s *sentinelmodel.Sentinel, from netip.AddrPort, err er
 	r := w.sentRequests[i]
 	for _, earlier := range w.sentRequests {
 		f := earlier.failover
-		if r.switchover || earlier.switchover || f == nil || f.Stage == sentinelmodel.Aborted || f.Epoch <= s.ConfigEpoch() && f != s.Leading() {
+		if r.switchover != nil || earlier.switchover != nil || f == nil || f.Stage == sentinelmodel.Aborted || f.Epoch <= s.ConfigEpoch() && f != s.Leading() {
 			continue
 		}
-		// The lease ends with its connection, and holdfast may not reach the first leader.
-		if !w.disturbed(partitioned|eventsLost|connsKilled|replicaFrozen|nodeFull, earlier.at-maxCheckAge) && w.killsSince(earlier.at-maxCheckAge) <= 1 {
-			w.violate("second-request", "%s asks %s for a failover %v after %s", r.by.name, s.Host.Name, r.at-earlier.at, earlier.by.name)
+		if f.Old != w.nodeAt(r.by.view().Master) { // another crash
+			continue
 		}
+		// The lease ends with its connection, and then only the first leader knows of the request.
+		unseen := r.by != earlier.by && !r.by.couldAsk(f.Leader, earlier.at, r.at)
+		w.report(exemptAs("unseen-failover").when(unseen), "second-request", "%s asks %s for a failover %v after %s", r.by.name, s.Host.Name, r.at-earlier.at, earlier.by.name)
 	}
 	if err == nil {
 		r.failover = s.Leading()
@@ -129,10 +152,13 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 		return
 	}
 	// holdfast recognizes the master's data by its replication ids.
-	if r := w.betterReplica(to, to); r != nil && slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) &&
-		!w.disturbed(partitioned|nodeFull|passwordChanged|replicaFrozen|masterFrozen, to.killedAt) {
-		w.violate("outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
+	r := w.betterReplica(to, to)
+	if r == nil || !slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) {
+		return
 	}
+	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(!p.loginRefused() && !p.couldProbe(r, to.killedAt))).
+		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
+	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }
 
 // notePause records that holdfast has paused a restarted master, which another process may be serving.

@@ -19,8 +19,8 @@ const (
 	waitSlack = 150 * ms
 	// handoverPause is how long a reload may stop reading from a client.
 	handoverPause = 200 * ms
-// watchPause is how long a switchover may keep a WATCH from beginning.
-watchPause = 300 * ms
+	// watchPause is how long a switchover may keep a WATCH from beginning.
+	watchPause = 300 * ms
 	// longWait is the least wait that the totals count.
 	longWait = 100 * ms
 )
@@ -36,7 +36,7 @@ type waitTimes struct {
 	silent      time.Duration // at a node that does not answer
 	confirming  time.Duration
 	stalled     time.Duration
-deferred time.Duration // for a reload or a switchover
+	deferred    time.Duration // for a reload or a switchover
 	unexplained time.Duration
 
 	restartedAt time.Duration

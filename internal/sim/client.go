@@ -115,9 +115,7 @@ func (c *client) issue(cmd *command) {
 	c.out = append(c.out, respclient.Request(cmd.args...)...)
 	cmd.end, cmd.issuedAt, cmd.writtenAt = c.written+len(c.out), now, never
 	cmd.beyondReplayBytes = cmd.end-c.writtenWhenIdle > int(c.holdfast.current.cfg.Limits.ReplayBytes)
-	if cmd.mustSee, cmd.announced = c.holdfast.acked[cmd.key], c.holdfast.announced; c.strong() {
-		cmd.mustSee = c.w.acked[cmd.key]
-	}
+	cmd.recordMustSee()
 	c.pending, c.usedLarge = append(c.pending, cmd), c.usedLarge || cmd.large
 	if c.w.net.Tracing() {
 		c.w.net.Logf(c.name, "> %s", cmd.String()[len(c.name)+3:])

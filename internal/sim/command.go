@@ -68,9 +68,7 @@ type command struct {
 	script   string
 	waitsFor *command // for WAIT: the client's last write
 
-	// For a read, as of when it was issued.
-	mustSee   *command   // the newest acknowledged write to its key that its listener's consistency covers
-	announced *execution // see holdfast.announced
+	readRecord
 
 	end                 int           // number of bytes that the client has sent up to its end
 	issuedAt, writtenAt time.Duration // when the client began and finished sending it; writtenAt is never until then
@@ -78,13 +76,10 @@ type command struct {
 	sends               int           // to any node
 	abandoned           bool          // its client left while it was held
 	confirmed           bool          // its reply says that replicas have it
-	leftOut             []*node       // lacked it then, and were down, not replicas or had just returned, so "all" did not require them
 	runs                []*execution
 	outcome             outcome
 	answeredAt          time.Duration
 	answeredBy          *execution // whose reply the client got
-	onReplica           bool       // for a read: no master has returned its reply
-	value               *command   // for a read: the write whose value it returned
 
 	beyondReplayBytes bool // its pipeline exceeded limits.replay_bytes when it was issued
 	lostConns         int  // how often its client's connection may have broken between the last result and the first send
@@ -101,6 +96,7 @@ type transaction struct {
 // execution is one run of a command on a node.
 type execution struct {
 	redismodel.Execution
+	executionRecord
 	node     *node
 	term     int // of the node
 	onMaster bool

@@ -55,12 +55,12 @@ func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
 		c := s.dialChecked(0, 0)
 		s.fenceMaster()
-s.finishFailover()
-c.send(c.pop)
-s.net.Sleep(tick)
-s.reloadAndWait()
-c.do()
-}, withMaxWait(5*time.Second), requireOneReplica)
+		s.finishFailover()
+		c.send(c.pop)
+		s.net.Sleep(tick)
+		s.reloadAndWait()
+		c.do()
+	}, withMaxWait(5*time.Second), requireOneReplica)
 }
 
 func TestRefusedLoginKeepsConnections(t *testing.T) {

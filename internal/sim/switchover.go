@@ -19,8 +19,12 @@ type switchover struct {
 	startedAt    time.Duration
 	asked        bool // it has sent SENTINEL FAILOVER
 	done         bool
+	reported     bool // its process was alive at its end
 	err          error
 }
+
+// succeeded reports whether s, which may be nil, has told its user so.
+func (s *switchover) succeeded() bool { return s != nil && s.reported && s.err == nil }
 
 // startSwitchover runs a switchover as cmd/holdfast does. It returns nil if h cannot begin one.
 func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
@@ -31,7 +35,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 	w.net.Logf("fault", "holdfast switchover on %s, late demotion: %t", p.name, lateDemotion)
 	s, end := &switchover{lateDemotion: lateDemotion, startedAt: w.net.Now()}, w.disturb(failingOver)
 	p.switchover = s
-	w.watchFullCopies(s)
+	w.watchFullCopies(p, s)
 	w.net.Go(func() {
 		p.running.Go(func() {
 			err := p.group.Switchover(p.ctx, sentinel.Switchover{
@@ -44,7 +48,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 			w.net.Do(func() {
 				s.done, s.err, p.switchover = true, err, nil
 				end(100 * ms)
-				if p.killed {
+				if s.reported = !p.killed; p.killed {
 					return
 				}
 				w.net.Logf(p.name, "the switchover ends: %v", err)
@@ -64,13 +68,6 @@ func (w *world) switchingOver() bool {
 	return slices.ContainsFunc(w.holdfasts, func(h *holdfast) bool { return h.current.switchover != nil })
 }
 
-// undisturbed reports whether nothing but one failover has happened to the cluster since s began.
-func (w *world) undisturbed(s *switchover) bool {
-	i := len(w.failovers) - 2
-	return (i < 0 || w.failovers[i].electedAt < s.startedAt) && !w.disturbed(outage&^(failingOver|unsettled)|eventsLost, s.startedAt) &&
-		!slices.ContainsFunc(w.nodes, func(n *node) bool { return n.lag > 0 })
-}
-
 func (w *world) fullCopies() (sum int64) {
 	for _, n := range w.nodes {
 		sum += n.FullSyncs()
@@ -78,18 +75,20 @@ func (w *world) fullCopies() (sum int64) {
 	return sum
 }
 
-// watchFullCopies checks that no node needs a full copy after an undisturbed switchover.
-func (w *world) watchFullCopies(s *switchover) {
+// watchFullCopies checks that no node needs a full copy because of a switchover that succeeds.
+func (w *world) watchFullCopies(p *process, s *switchover) {
 	if s.lateDemotion || !w.healthy() {
 		return
 	}
-	before := w.fullCopies()
+	before, failovers := w.fullCopies(), len(w.failovers)
 	w.poll(func() bool {
 		switch {
-		case !w.undisturbed(s) || s.done && s.err != nil:
+		case !s.done:
+			return false
+		case !s.succeeded() || len(w.failovers) != failovers+1: // a copy may belong to the next failover
 		case w.fullCopies() > before:
-			w.violate("full-copy", "a node needs a full copy after an undisturbed switchover")
-		case s.done && w.healthy():
+			w.report(w.judgeFullCopy(p, s, w.failovers[failovers]), "full-copy", "a node needs a full copy after the switchover of %s", p.name)
+		case w.healthy():
 			w.count("switchovers checked for full copies")
 		default:
 			return false
@@ -98,13 +97,25 @@ func (w *world) watchFullCopies(s *switchover) {
 	})
 }
 
-// checkDemotionUndone checks that a switchover that has ended leaves a master, unless it could not
-// reach the old one.
+// judgeFullCopy allows a copy for a node that has restarted, and if the old master could not be demoted
+// just before the promotion.
+func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
+	old, promoted := f.Old.(*node), f.New.(*node)
+	interrupted := w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil || promoted.wasReplica(f.promotion()+1) ||
+		!p.couldProbe(old, s.startedAt) || old.wasPaused(s.startedAt) || p.sim.StalledUntil() >= s.startedAt ||
+		p.owner.missedSentinel(f.Leader, s.startedAt) || promoted.was(s.startedAt, isSilent) ||
+		!promoted.followed(old, s.startedAt, f.electedAt, never) || w.wasCut(promoted.Host, old.Host, s.startedAt, never)
+	return exemptAs("switchover-interrupted").when(interrupted).
+		or(knownAs("switchover-with-lag-needs-copy").when(promoted.wasBetween(s.startedAt, f.promotion(), func(c condition) bool { return c.delay > ms }))).
+		or(knownAs("switchover-ignores-hidden-replica").when(!promoted.Announced()))
+}
+
+// checkDemotionUndone checks that a switchover that has ended does not leave its demotion of the master
+// as the reason why there is none.
 func (w *world) checkDemotionUndone(p *process, s *switchover) {
 	n := w.master()
-	if s.asked && !n.IsMaster() && n.Responsive() && n.StartedAt() < s.startedAt && !n.faulty &&
-		w.countNodes(func(n *node) bool { return n.Running() && n.IsMaster() }) == 0 &&
-		!w.disturbed(masterFrozen|replicaFrozen|partitioned|demotedByHand|nodeFull|passwordChanged|holdfastDown, s.startedAt) {
-		w.violate("no-master", "the switchover of %s has ended, and %s is still a replica", p.name, n.Host.Name)
+	if state := n.state(); state.follows != nil && state.byHoldfast && state.roleSince >= s.startedAt &&
+		w.findNode(func(n *node) bool { return n.Running() && n.IsMaster() }) == nil {
+		w.report(exemptAs("switchover-interrupted").when(!p.couldProbe(n, state.roleSince)), "no-master", "the switchover of %s has ended, and %s is still a replica", p.name, n.Host.Name)
 	}
 }

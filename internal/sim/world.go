@@ -49,6 +49,7 @@ type world struct {
 	failovers    []*failover
 	sentRequests []*request
 
+	dataHistory
 	disturbances
 	sentinelFailedAt map[*sentinelmodel.Sentinel]time.Duration // when each was last silent or slow
 	afterExecution   func(*command, *execution)                // a fault that waits for a command; may be nil
@@ -66,6 +67,7 @@ type world struct {
 type node struct {
 	*redismodel.Node
 	nodeHistory
+	nodeData
 	term            int // how often it has been promoted or restarted
 	restartedInTerm int // the term that its last restart began
 	killedAt        time.Duration
@@ -73,10 +75,6 @@ type node struct {
 	lag             time.Duration // as a replica
 	faulty          bool          // a fault of this node is in progress
 	endFault        func()
-	followingSince  time.Duration // since when it has been receiving its master's writes; never if it is not
-	masterAt        time.Duration // when it was last seen as a master
-	silentSince     time.Duration // the reverse
-	promotableSince time.Duration // since when it has been a replica that a Sentinel can reach; never if it is not
 }
 
 // nodeTerm is a node between two promotions or restarts.
@@ -94,6 +92,7 @@ func newWorld(n *simnet.Net, s settings) *world {
 	s.trace(n)
 	w.startNodes()
 	w.startSentinels()
+	w.recordData()
 	w.startSecondMaster()
 	for i := range s.holdfasts {
 		w.holdfasts = append(w.holdfasts, w.newHoldfast(n.AddHost(fmt.Sprint("holdfast", i+1), fmt.Sprint("10.0.3.", i+1))))
@@ -112,7 +111,7 @@ func (w *world) startNodes() {
 	opts.OnExecute = w.onExecute
 	cluster := redismodel.NewCluster(w.net, opts)
 	for i := range w.settings.nodes {
-		n := &node{Node: cluster.AddNode(w.net.AddHost(fmt.Sprint("redis", i+1), fmt.Sprint("10.0.1.", i+1))), followingSince: never, restartedInTerm: -1}
+		n := &node{Node: cluster.AddNode(w.net.AddHost(fmt.Sprint("redis", i+1), fmt.Sprint("10.0.1.", i+1))), restartedInTerm: -1}
 		w.nodes = append(w.nodes, n)
 		if i > 0 {
 			n.ReplicaOf(w.nodes[0].Addr())
@@ -220,22 +219,6 @@ const watchInterval = 100 * ms
 
 // watch samples the state of the cluster.
 func (w *world) watch() {
-	now, m := w.net.Now(), w.master()
-	for _, n := range w.nodes {
-		if n.IsMaster() {
-			n.masterAt = now
-		}
-		if n.follows(m) {
-			n.followingSince, n.silentSince = min(n.followingSince, now), never
-		} else {
-			n.followingSince, n.silentSince = never, min(n.silentSince, now)
-		}
-		if n.Responsive() && !n.IsMaster() && slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return s.Host.Reaches(n.Host) }) {
-			n.promotableSince = min(n.promotableSince, now)
-		} else {
-			n.promotableSince = never
-		}
-	}
 	if !w.healthy() {
 		w.disturb(unsettled)(watchInterval)
 	}

@@ -58,9 +58,6 @@ type snapshot struct {
 // kill, and for a loading node the data that it loads.
 func (n *Node) Has(e *Entry) bool { return e.Index < len(n.history) && n.history[e.Index] == e }
 
-// Had reports whether the node's data included the write just before its last full sync.
-func (n *Node) Had(e *Entry) bool { return e.Index < len(n.replaced) && n.replaced[e.Index] == e }
-
 // Last returns the newest write in the node's data, or nil.
 func (n *Node) Last() *Entry {
 	if len(n.history) == 0 {
@@ -98,6 +95,7 @@ func (c *Conn) change(op operation, name, text string) {
 	if n.effects.entry == nil {
 		n.effects.entry = &Entry{Index: len(n.history), Prev: n.Last()}
 		n.history = append(n.history, n.effects.entry)
+		n.changed()
 	}
 	n.effects.entry.changes = append(n.effects.entry.changes, ch)
 	n.changeCount++
@@ -108,6 +106,7 @@ func (c *Conn) change(op operation, name, text string) {
 // replay applies an entry from the master.
 func (n *Node) replay(e *Entry) {
 	n.history = append(n.history, e)
+	n.changed()
 	for _, ch := range e.changes {
 		n.apply(ch)
 		n.touch(ch.key)
@@ -142,6 +141,7 @@ func (n *Node) load(history []*Entry, done func()) {
 		}
 		done()
 	}
+	n.changed()
 	n.after(n.cluster.opts.LoadTime, func() {
 		if !finished {
 			n.finishLoading()

@@ -177,7 +177,6 @@ func (l *link) loadSnapshot(s *snapshot) {
 	l.online, l.ackedAt = true, r.net.Now()
 	r.disconnectReplicas()
 	r.hasPosition, r.backlog = false, nil
-	r.replaced = r.history
 	r.load(s.history, func() {
 		r.logf("link is up at offset %d", s.offset)
 		r.id, r.offset, r.secondID, r.secondOffset = s.id, s.offset, "", -1

@@ -14,7 +14,8 @@ const port = 6379
 // Node is a Redis server. Its own fields survive a restart, and those of its process do not.
 type Node struct {
 	Host     *simnet.Host
-	Priority int // replica-priority
+	Priority int    // replica-priority
+	OnChange func() // if set, is called when the data, the role or the process has changed
 
 	cluster *Cluster
 	net     *simnet.Net
@@ -34,7 +35,6 @@ type Node struct {
 // process is the state of a node from a start until a kill.
 type process struct {
 	dataset
-	replaced []*Entry // the history before the last full sync
 	replication
 
 	runID      string
@@ -146,6 +146,7 @@ func (n *Node) Kill() {
 	n.disconnectReplicas()
 	n.closeLink()
 	n.killed, n.deferred = true, nil
+	n.changed()
 }
 
 // Freeze is SIGSTOP. The kernel still accepts connections and buffers data.

@@ -117,6 +117,7 @@ func (n *Node) setMaster(addr string) {
 	n.closeLink()
 	n.hasPosition = n.hasPosition || n.IsMaster()
 	n.masterAddr = addr
+	n.changed()
 	n.logf("is now %s, at offset %d", n.describeRole(), n.offset)
 	if addr == "" {
 		n.downSince, n.streamDB = never, -1

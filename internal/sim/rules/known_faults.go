@@ -3,6 +3,17 @@ package rules
 // KnownFaults lists the violations that a run reports without failing.
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
+	{"all-ignores-promoted-replica", 100, "TestAllWaitsForReplicaThatUnreachableLeaderPromoted", "acknowledge: all leaves out a promoted replica if the leader is unreachable"},
+	{"all-ignores-rejoining-replica", 100, "TestAllWaitsForPreferredReplicaThatRejoins", "acknowledge: all leaves out a preferred node that runs and is about to follow"},
+	{"all-ignores-hidden-replica", 100, "TestAllWaitsForHiddenReplica", "acknowledge: all leaves out a hidden replica as soon as it has no link"},
+	{"max-unreplicated-has-several-clocks", 100, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
+	{"switchover-ignores-other-holdfasts", 100, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
+	{"switchover-ignores-hidden-replica", 100, "TestSwitchoverWaitsForHiddenReplica", "a switchover to a hidden replica succeeds, but loses writes or causes a full copy"},
+	{"switchover-resumes-before-promotion", 100, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
+	{"switchover-with-lag-needs-copy", 100, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
+	{"request-promotes-unlinked-replica", 100, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
+	{"busy-master-passes-restart-check", 100, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
+	{"refused-probe-checks-nothing", 100, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
 

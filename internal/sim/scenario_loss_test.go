@@ -1,0 +1,194 @@
+//go:build sim
+
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/testkit/respclient"
+)
+
+// In these scenarios, the world's checks judge what becomes of each write.
+
+// keepWriting starts a client that sends a write every 10 ms, unless it awaits a reply.
+func (s *scenario) keepWriting(holdfast int) {
+	c := s.dialChecked(holdfast, 0)
+	c.do(c.authenticate, c.overwrite)
+	var write func()
+	write = func() {
+		if len(c.c.pending) == 0 && !c.c.closed && !s.shuttingDown {
+			c.send(c.overwrite)
+		}
+		s.net.After(10*ms, write)
+	}
+	write()
+}
+
+// failOverBy runs a planned failover until its leader names the new master.
+func (s *scenario) failOverBy(leader *sentinelmodel.Sentinel) {
+	s.t.Helper()
+	old := s.master()
+	s.retry("the Sentinel to start a failover", func() bool { return leader.Failover() == nil })
+	s.await("a new master", func() bool { return s.master() != old })
+}
+
+func withPreferredHiddenReplica(s *settings) {
+	withPreferredReplica(s)
+	s.hiddenReplica = true
+}
+
+func TestAllWaitsForReplicaThatUnreachableLeaderPromoted(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Partition(s.holdfasts[0].host, s.sentinels[0].Host)
+		s.net.Sleep(recoveryTime)
+		s.failOverBy(s.sentinels[0])
+		s.awaitServing(s.master())
+	}, withAutomaticFailover, withThreeNodes, withListener("acknowledge: all, consistency: strong"))
+}
+
+// The old master of one failover lags as it rejoins, and wins the next.
+func TestAllWaitsForPreferredReplicaThatRejoins(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		preferred := s.nodes[2]
+		s.failOverBy(s.sentinels[0])
+		s.await("a healthy cluster", s.healthy)
+		s.net.Sleep(recoveryTime)
+		s.keepWriting(0)
+		s.setLag(preferred, 400*ms, time.Minute)
+		s.failOverBy(s.sentinels[0])
+		s.await("the demotion", func() bool { return !preferred.IsMaster() })
+		s.net.Sleep(100 * ms)
+		s.killNode(s.master(), time.Minute, redismodel.AppendOnly)
+		s.awaitServing(preferred)
+	}, withPreferredReplica, withListener("acknowledge: all"), func(s *settings) {
+		s.sentinel.DownAfter, s.sentinel.FailoverTimeout, s.sentinel.ConvertAfter = time.Second, 2*time.Second, 2*time.Second
+	})
+}
+
+func TestAllWaitsForHiddenReplica(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Partition(s.first.Host, s.nodes[2].Host)
+		s.net.Sleep(6 * time.Second)
+		s.failOverBy(s.sentinels[0])
+	}, withPreferredHiddenReplica, withListener("acknowledge: all"))
+}
+
+func TestMaxUnreplicatedRefusesUntilReplicaCatchesUp(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, other := s.dialChecked(0, 0), s.dialChecked(0, 0)
+		s.injectFreeze(s.second, time.Second)
+		for _, step := range []struct {
+			after time.Duration
+			c     *checkedConn
+			want  outcome
+		}{{0, c, succeeded}, {450 * ms, c, succeeded}, {100 * ms, c, notExecuted}, {0, other, notExecuted}, {600 * ms, c, succeeded}} {
+			s.net.Sleep(step.after)
+			cmd := step.c.do(step.c.overwrite)[0]
+			s.require(cmd.outcome == step.want, "%v has the outcome %d, want %d", cmd, cmd.outcome, step.want)
+		}
+	}, withListener("max_unreplicated: 500ms"))
+}
+
+func TestMaxUnreplicatedHasOneClock(t *testing.T) {
+	for name, loops := range map[string]int{"reload": 1, "two loops": 2} {
+		t.Run(name, func(t *testing.T) {
+			runScenario(t, config.Shared, func(s *scenario) {
+				s.injectFreeze(s.second, time.Minute)
+				s.keepWriting(0)
+				if s.net.Sleep(time.Second); loops == 1 {
+					s.reload(s.holdfasts[0], 1)
+					s.net.Sleep(200 * ms)
+				}
+				for range 8 {
+					s.keepWriting(0)
+				}
+			}, withListener("max_unreplicated: 500ms"), func(s *settings) { s.loops = loops })
+		})
+	}
+}
+
+// switchOverWithLag switches over on the first holdfast, while a client writes through the last.
+func (s *scenario) switchOverWithLag(lateDemotion bool, slow ...*node) {
+	for _, n := range slow {
+		s.setLag(n, 400*ms, time.Minute)
+	}
+	s.keepWriting(len(s.holdfasts) - 1)
+	s.net.Sleep(time.Second)
+	s.switchOver(lateDemotion)
+	s.net.Sleep(time.Second)
+}
+
+func TestSwitchoverKeepsWritesOfOtherHoldfast(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) { s.switchOverWithLag(true, s.nodes[1:]...) }, withProcedures, withHoldfasts(2))
+}
+
+func TestSwitchoverWaitsForHiddenReplica(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) { s.switchOverWithLag(true, s.nodes[2]) }, withProcedures, withPreferredHiddenReplica)
+}
+
+// The Sentinels' hello messages extend the old master's stream while the clients are held.
+func TestSwitchoverWithLagNeedsNoFullCopy(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.poll(func() bool {
+			s.sendDirectly(s.first, respclient.Request("PUBLISH", "__sentinel__:hello", "x"))
+			return !s.first.IsMaster()
+		})
+		s.switchOverWithLag(false, s.nodes[1:]...)
+	}, withProcedures)
+}
+
+func TestSwitchoverHoldsWhilePromotionIsPending(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.whenSelected(func(f *sentinelmodel.Failover) { s.injectFreeze(f.New.(*node), s.fenceTimeout()+2*time.Second) })
+		s.switchOver(false)
+		s.await("a new master", func() bool { return s.master() != s.first })
+	}, withProcedures, func(s *settings) { s.sentinel.DownAfter, s.sentinel.FailoverTimeout = 30*time.Second, time.Minute })
+}
+
+func TestNoRequestIfReplicasHadNoLink(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.second.SetConfig("repl-timeout", "2")
+		s.net.Partition(s.first.Host, s.second.Host)
+		s.net.Sleep(5 * time.Second)
+		s.killNode(s.first, time.Second, redismodel.AppendOnly)
+		s.net.Sleep(5 * time.Second)
+	}, withRequests, withNodes(2))
+}
+
+// The restart falls between two probes, and holdfast has no other connection that would show it.
+func TestBusyMasterIsNotVerified(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.net.Sleep(recoveryTime)
+		s.net.Partition(s.holdfasts[0].host, s.first.Host)
+		s.killNode(s.first, ms, redismodel.Empty)
+		s.net.Sleep(2 * ms)
+		s.sendDirectly(s.first, respclient.Request("EVAL", redismodel.ScriptSlowSet, "1", "slow", "v", "1000"))
+		s.net.Sleep(110 * ms)
+		s.net.Heal()
+		s.keepWriting(0)
+		s.net.Sleep(recoveryTime)
+	}, withRequests)
+}
+
+func TestMinorityStopsWritingWithoutLogin(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.setPassword(holdfastUser)
+		for _, c := range s.first.Conns() {
+			if c.User == holdfastUser {
+				c.Kill()
+			}
+		}
+		s.net.Sleep(probeTime)
+		s.partition(minoritySide)
+		s.net.Sleep(minorityLimit + time.Second)
+	}, withLogins, withAutomaticFailover)
+}
