@@ -51,7 +51,7 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 			}))
 		}))
 	case "failure":
-		v := correct.when(c.replicaOnly() && c.mayLackReplica(since))
+		v := c.judgeLostReplica(since)
 		for _, cmd := range c.pending {
 			v = v.or(w.judgeFailure(cmd))
 		}
@@ -92,25 +92,40 @@ func (w *world) judgeFailure(cmd *command) verdict {
 	return w.judgeExpiry(cmd).or(correct.when(cmd.exceedsHoldBytes())).or(w.judgeUnconfirmed(cmd)).or(w.judgeUncertain(cmd)).or(w.judgeTooLarge(cmd))
 }
 
+func (c *client) judgeLostReplica(since time.Duration) verdict {
+	return correct.when(c.replicaOnly() && c.replicaFailed(since)).or(knownAs("reset-stops-replica-listener").when(c.onlyResetExplains(since)))
+}
+
 // judgeLostSubscription judges the close of a subscriber that may have missed messages.
 func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 	if c.replicaOnly() {
-		return correct.when(c.mayLackReplica(since))
+		return c.judgeLostReplica(since)
 	}
+closeAt := w.net.Now()-sampleInterval
+if c.paused || c.resumedAt >= since || c.acknowledges() { // the close follows its last reply
+closeAt = since
+}
 	lost := func(matches func(*upstream) bool) bool {
 		return c.hadUpstream(0, func(u *upstream) bool { // the client is closed only when it has a new connection
-			return u.Closed() && matches(u) && c.hadMaster(since, func(m *node) bool { return m == u.node }) && (u.ClosedAt() >= since || c.mayBeHeld(since))
+			return u.Closed() && matches(u) && c.hadMaster(closeAt, func(m *node) bool { return m == u.node }) && (u.ClosedAt() >= since || c.mayBeHeld(since))
 		})
 	}
 	switch {
 	case lost(func(u *upstream) bool {
-		return (u.BrokeAt() > 0 || w.leftReplacedNode(c, u)) && !u.node.wasPromoted(w, u.openedAt)
+		return (u.BrokeAt() > 0 || w.leftReplacedNode(c, u)) && !c.sawPromotionOf(u)
 	}):
 		return correct
 	case lost(c.leftWithoutRunID):
 		return knownAs("missing-run-id-drops-connections")
 	}
 	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool { return u.refused && u.user == c || c.expiredAt >= u.ClosedAt() }))
+}
+
+// sawPromotionOf reports whether the client's holdfast knows of a failover to u's node since u opened.
+func (c *client) sawPromotionOf(u *upstream) bool {
+return slices.ContainsFunc(c.w.failovers, func(f *failover) bool {
+return f.New == u.node && u.openedAt <= f.promotedAt && f.promotedAt <= u.ClosedAt() && f.Epoch == c.process.view().Epoch
+})
 }
 
 // judgeServerClose allows holdfast to pass on a close that an administrator has caused.

@@ -122,6 +122,9 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 
 // judgeExpiry judges the claim that cmd has waited too long.
 func (w *world) judgeExpiry(cmd *command) verdict {
+	if cmd.client.onlyResetExplains(cmd.issuedAt) {
+		return knownAs("reset-stops-replica-listener")
+	}
 	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired())
 }
 

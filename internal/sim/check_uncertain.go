@@ -28,7 +28,7 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 	if cmd.kind == kindPop { // an earlier master may have popped an element
 		attempts = cmd.attempts
 		refused := len(attempts) > 0 && attempts[len(attempts)-1].refusal != ""
-		repeatable = c.process.cfg.Failover.ReissueBlocking && !c.left && !refused && !cmd.mayHaveExpired() && !cmd.followsRefused() && !cmd.exceedsHoldBytes() &&
+		repeatable = c.process.cfg.Failover.ReissueBlocking && !c.left && !refused && !cmd.metBusyNode() && !cmd.mayHaveExpired() && !cmd.followsRefused() && !cmd.exceedsHoldBytes() &&
 			!slices.ContainsFunc(attempts, w.answeredAfterSelection)
 	}
 	for _, a := range attempts {

@@ -37,9 +37,11 @@ type waitTimes struct {
 	confirming  time.Duration
 	stalled     time.Duration
 	deferred    time.Duration // for a reload or a switchover
+	afterReset  time.Duration // held only because a Sentinel has forgotten the replicas
 	unexplained time.Duration
 
 	restartedAt time.Duration
+	behindOwn   bool // a silent node had holdfast's own command, which precedes it
 	indirect    bool // a part was attributed by facts that may concern other commands
 }
 
@@ -71,7 +73,13 @@ func (w *world) measureWait(c *client) {
 		t.confirming += sampleInterval
 	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p)):
 		t.indirect = t.indirect || c.replicaOnly() && !c.knowsReplica(since-recoveryTime) && w.steadyReplicas(w.master(), since-recoveryTime, never) > 0
+		if c.onlyResetExplains(since) {
+			t.afterReset += sampleInterval
+		}
+		t.behindOwn = t.behindOwn || p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
 		w.measureHold(c)
+	case c.acknowledges() && len(cmd.attempts) == 0 && w.mayAwaitConfirmation(cmd): // the check of rights waits behind a confirmation
+		t.confirming += sampleInterval
 	case p != c.holdfast.current && t.deferred < handoverPause, p.switchover != nil && cmd.guards != nil && t.deferred < watchPause:
 		t.deferred += sampleInterval
 	default:
@@ -112,7 +120,7 @@ func (w *world) measureHold(c *client) {
 		servedAt = before.answeredAt
 	}
 	for _, a := range head.attempts {
-		if !strings.Contains(a.refusal, "NOREPLICAS") || a == head.attempts[0] || !c.process.serving {
+		if !strings.Contains(a.refusal, "NOREPLICAS") || a.at < a.by.changedMasterAt(a.at)+c.maxWait()+backoffTime {
 			servedAt = max(servedAt, a.at)
 		}
 	}
@@ -121,6 +129,7 @@ func (w *world) measureHold(c *client) {
 		if t.restartedAt < servedAt {
 			t.restartedAt, t.stretch, t.absent = servedAt, 0, 0
 		}
+t.behindOwn = t.behindOwn || head.waits.behindOwn
 		t.held, t.stretch = t.held+sampleInterval, t.stretch+sampleInterval
 		if !c.process.serving && !c.replicaOnly() {
 			t.absent += sampleInterval
@@ -139,10 +148,14 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return knownAs("tunnel-ignores-max-wait")
 	case t.held > limit && t.stretch <= connectLimit+limit && t.absent < t.stretch && (c.listener.AcknowledgeWithout == config.Continue || cmd.script != "" && w.minReplicas > 0):
 		return knownAs("wait-starts-again") // after the wait for replicas
+	case t.held > connectLimit && t.behindOwn:
+		return knownAs("unsent-command-has-no-deadline")
 	case t.absent > limit, t.stretch > connectLimit:
 		return violation
 	case t.held > connectLimit, t.held > limit && t.stretch <= limit:
 		return knownAs("wait-starts-again")
+	case t.afterReset > slack:
+		return knownAs("reset-stops-replica-listener")
 	case t.held > limit:
 		return exemptAs("connection-needs-time")
 	case t.held+t.silent > limit:

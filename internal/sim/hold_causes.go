@@ -148,10 +148,23 @@ func (c *client) loginRefused(since time.Duration) bool {
 // mayLackReplica reports whether a listener with role: replica may have been without one, or have
 // changed it.
 func (c *client) mayLackReplica(since time.Duration) bool {
+	return c.replicaFailed(since) || c.sentinelForgotReplicas(since)
+}
+
+func (c *client) sentinelForgotReplicas(since time.Duration) bool {
+	return c.w.lackedReplicas(since-recoveryTime) || c.w.lackedMaster(since-recoveryTime)
+}
+
+// onlyResetExplains reports whether the client's replica is fine, and only a Sentinel has forgotten it.
+func (c *client) onlyResetExplains(since time.Duration) bool {
+	return c.replicaOnly() && !c.replicaFailed(since) && c.sentinelForgotReplicas(since)
+}
+
+func (c *client) replicaFailed(since time.Duration) bool {
 	m := c.w.master()
 	since -= recoveryTime
 	unusable := func(n *node) bool {
-		return n.was(since, func(c condition) bool { return c.source != m }) || c.holdfast.couldNotUse(n, since)
+		return !n.Announced() || n.was(since, func(c condition) bool { return c.source != m }) || c.holdfast.couldNotUse(n, since)
 	}
 	if c.lackedMaster(since) || c.loginRefused(since) || c.holdfast.couldNotUse(m, since) {
 		return true
@@ -182,7 +195,11 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 			needed = max(needed, c.w.minReplicas)
 		}
 	}
-	return c.lackedMaster(since) || c.lackedReplicas(needed, since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
+	resumeTime := 2 * sampleInterval
+	if c.process != c.holdfast.current || c.movedAt >= since {
+		resumeTime += handoverPause
+	}
+	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(needed, since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
 		c.hadMaster(since-backoffTime, func(m *node) bool {
 			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
 		})

@@ -65,15 +65,16 @@ func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
 
 func TestRefusedLoginKeepsConnections(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		c.do(c.login, c.subscribe)
-		s.setPassword(holdfastUser)
-		for _, conn := range s.first.Conns() {
-			if conn.User == holdfastUser {
-				conn.Kill()
-			}
-		}
-		s.net.Sleep(3 * time.Second)
+s.first.SetUser(holdfastUser, "other")
+s.first.KillClients()
+s.net.Sleep(3 * time.Second)
+s.fenceMaster()
+s.abortFailover()
+s.net.Sleep(3 * time.Second)
+c := s.dialChecked(0, 0)
+c.do(c.login, c.subscribe)
+s.first.SetUser(holdfastUser, s.passwords[holdfastUser])
+s.net.Sleep(3 * time.Second)
 	}, requireLogins)
 }
 
@@ -133,4 +134,33 @@ func TestUnseenRestartKeepsScripts(t *testing.T) {
 		c := s.restartUnseen(func(c *checkedConn) { c.do(c.script, c.script, c.script) })
 		c.do(c.script, c.script, c.script)
 	}, requireLogins)
+}
+
+func TestCommandBehindOwnCommandExpires(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.pop) // leaves a spare connection
+c = s.dialChecked(0, 0)
+c.do(c.setName)
+		s.net.Sleep(time.Second)
+		s.first.Freeze()
+		c.add(kindState, "RESET").want = "+RESET\r\n"
+		c.send()
+		s.net.Sleep(3 * time.Second)
+		s.first.Thaw()
+		c.do()
+	}, withMaxWait(time.Second))
+}
+
+func TestReplicaListenerSurvivesSentinelReset(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.get)
+		s.net.Sleep(recoveryTime)
+		s.sentinels[0].Reset()
+		for range 30 {
+			c.do(c.get)
+			s.net.Sleep(100 * ms)
+		}
+	}, withListener("role: replica"), func(s *settings) { s.sentinel.ConvertAfter = 8 * time.Second })
 }

@@ -24,6 +24,8 @@ var KnownFaults = []KnownFault{
 	{"reload-makes-pop-uncertain", 100, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command that no node has started gets -UNCERTAIN"},
 	{"missing-run-id-drops-connections", 100, "TestRefusedLoginKeepsConnections", "when a probe gets no run id, holdfast closes its working connections to the master"},
 	{"refused-command-closes-subscriber", 100, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
+	{"unsent-command-has-no-deadline", 100, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has the one that names its connection"},
+	{"reset-stops-replica-listener", 100, "TestReplicaListenerSurvivesSentinelReset", "role: replica has no replica while a Sentinel lists none"},
 	{"hold-limit-drops-replies", 100, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
 	{"failover-closes-as-server", 100, "TestUnseenRestartKeepsClient", "a restart or a Sentinel's CLIENT KILL that no probe explains closes the client"},
 	{"restarted-master-lacks-scripts", 100, "TestUnseenRestartKeepsScripts", "a restarted master gets EVALSHA before its run id is checked"},

@@ -50,7 +50,7 @@ func formatCounts(counts map[string]int) string {
 
 // Err lists the failed seeds by the check of their first violation. If none failed, it checks the ceilings.
 func (t *Totals) Err() error {
-	const withText, listed = 20, 50
+	const withText, listed = 3, 50
 	if len(t.failed) == 0 {
 		return t.CheckCeilings()
 	}
