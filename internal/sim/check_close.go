@@ -101,10 +101,10 @@ func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 	if c.replicaOnly() {
 		return c.judgeLostReplica(since)
 	}
-closeAt := w.net.Now()-sampleInterval
-if c.paused || c.resumedAt >= since || c.acknowledges() { // the close follows its last reply
-closeAt = since
-}
+	closeAt := w.net.Now() - sampleInterval
+	if c.paused || c.resumedAt >= since || c.acknowledges() { // the close follows its last reply
+		closeAt = since
+	}
 	lost := func(matches func(*upstream) bool) bool {
 		return c.hadUpstream(0, func(u *upstream) bool { // the client is closed only when it has a new connection
 			return u.Closed() && matches(u) && c.hadMaster(closeAt, func(m *node) bool { return m == u.node }) && (u.ClosedAt() >= since || c.mayBeHeld(since))
@@ -123,9 +123,9 @@ closeAt = since
 
 // sawPromotionOf reports whether the client's holdfast knows of a failover to u's node since u opened.
 func (c *client) sawPromotionOf(u *upstream) bool {
-return slices.ContainsFunc(c.w.failovers, func(f *failover) bool {
-return f.New == u.node && u.openedAt <= f.promotedAt && f.promotedAt <= u.ClosedAt() && f.Epoch == c.process.view().Epoch
-})
+	return slices.ContainsFunc(c.w.failovers, func(f *failover) bool {
+		return f.New == u.node && u.openedAt <= f.promotedAt && f.promotedAt <= u.ClosedAt() && f.Epoch == c.process.view().Epoch
+	})
 }
 
 // judgeServerClose allows holdfast to pass on a close that an administrator has caused.

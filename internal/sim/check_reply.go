@@ -80,7 +80,8 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 		w.checkBlockedTime(cmd, run)
 	}
 	// holdfast does not remember a script whose bytes it has dropped, or that it first sees during a reload.
-	if cmd.script != "" && frame[0] != '-' && !c.tunnel() && !c.exceedsReplayBytes() && !w.disturbed(reloading|holdfastDown, cmd.issuedAt) {
+	sameProcess := c.process == c.holdfast.current && !c.process.killed && !c.holdfast.reloading && c.movedAt < cmd.issuedAt
+	if cmd.script != "" && frame[0] != '-' && !c.tunnel() && !c.exceedsReplayBytes() && sameProcess {
 		c.holdfast.scripts[cmd.script] = true
 	}
 	return true
@@ -106,9 +107,11 @@ func (w *world) checkOtherReply(cmd *command, frame string) bool {
 		return reply.Kind == ':'
 	case "HELLO":
 		role := slices.IndexFunc(reply.Elems, func(e respclient.Reply) bool { return e.Text == "role" })
-		// Without a valid login of its own, holdfast learns from this reply that a replica was promoted.
-		unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && w.disturbed(passwordChanged, cmd.issuedAt) && w.disturbed(failingOver|unsettled, cmd.issuedAt)
-		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3) && (c.tunnel() || unchecked || (reply.Elems[role+1].Text == "master") != c.replicaOnly())
+		if role >= 0 && !c.tunnel() && (reply.Elems[role+1].Text == "master") == c.replicaOnly() {
+			unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && c.loginRefused(cmd.issuedAt)
+			w.report(knownAs("refused-probe-checks-nothing").when(unchecked), "reply", "%v reports the role %s", cmd, reply.Elems[role+1].Text)
+		}
+		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3)
 	default: // SUBSCRIBE or UNSUBSCRIBE
 		c.channels[cmd.args[1]] = cmd.args[0] == "SUBSCRIBE"
 		c.subscribedAt[cmd.args[1]] = w.net.Now()

@@ -129,7 +129,7 @@ func (w *world) measureHold(c *client) {
 		if t.restartedAt < servedAt {
 			t.restartedAt, t.stretch, t.absent = servedAt, 0, 0
 		}
-t.behindOwn = t.behindOwn || head.waits.behindOwn
+		t.behindOwn = t.behindOwn || head.waits.behindOwn
 		t.held, t.stretch = t.held+sampleInterval, t.stretch+sampleInterval
 		if !c.process.serving && !c.replicaOnly() {
 			t.absent += sampleInterval

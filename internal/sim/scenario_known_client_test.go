@@ -65,16 +65,16 @@ func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
 
 func TestRefusedLoginKeepsConnections(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
-s.first.SetUser(holdfastUser, "other")
-s.first.KillClients()
-s.net.Sleep(3 * time.Second)
-s.fenceMaster()
-s.abortFailover()
-s.net.Sleep(3 * time.Second)
-c := s.dialChecked(0, 0)
-c.do(c.login, c.subscribe)
-s.first.SetUser(holdfastUser, s.passwords[holdfastUser])
-s.net.Sleep(3 * time.Second)
+		s.first.SetUser(holdfastUser, "other")
+		s.first.KillClients()
+		s.net.Sleep(3 * time.Second)
+		s.fenceMaster()
+		s.abortFailover()
+		s.net.Sleep(3 * time.Second)
+		c := s.dialChecked(0, 0)
+		c.do(c.login, c.subscribe)
+		s.first.SetUser(holdfastUser, s.passwords[holdfastUser])
+		s.net.Sleep(3 * time.Second)
 	}, requireLogins)
 }
 
@@ -140,8 +140,8 @@ func TestCommandBehindOwnCommandExpires(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		c := s.dialChecked(0, 0)
 		c.do(c.pop) // leaves a spare connection
-c = s.dialChecked(0, 0)
-c.do(c.setName)
+		c = s.dialChecked(0, 0)
+		c.do(c.setName)
 		s.net.Sleep(time.Second)
 		s.first.Freeze()
 		c.add(kindState, "RESET").want = "+RESET\r\n"

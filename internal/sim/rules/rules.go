@@ -129,7 +129,7 @@ func (t *Tally) CheckFloors() error {
 		switch n := t.Counts[f.Count]; {
 		case f.Of == "" && float64(n) < f.Min:
 			errs = append(errs, fmt.Errorf("%s: %d, want at least %g", f.Count, n, f.Min))
-		case f.Of != "" && percent(n, t.Counts[f.Of]) < f.Min:
+		case f.Of != "" && (t.Counts[f.Of] == 0 || percent(n, t.Counts[f.Of]) < f.Min):
 			errs = append(errs, fmt.Errorf("%s: %d of %d, want at least %g%%", f.Count, n, t.Counts[f.Of], f.Min))
 		}
 	}
