@@ -44,6 +44,7 @@ func (backend *backend) recordMaster(v *sentinel.View, now instant) {
 	}
 	if backend.lastMaster != "" {
 		backend.masterChangedAt = now
+		backend.master.slotReservedUntil.Store(0) // the slot was on the previous master
 	}
 	backend.master.cursors.recordServer(v)
 	backend.lastMaster, backend.lastMasterSince = v.Master, instantOf(v.Since)
