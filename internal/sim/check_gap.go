@@ -2,44 +2,250 @@
 
 package sim
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
 
-// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
-const gapNoticeTime = 600 * ms
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/simnet"
+)
 
-// checkGap checks that a subscriber of role: replica, which has just received a message, has
-// received the earlier ones of that master too, or is closed soon.
-func (w *world) checkGap(c *client, channel, text string) {
-	if !c.replicaOnly() || c.tunnel() {
-		return
+// A subscriber has a gap if it receives a message without an earlier one. Each run ends with a message,
+// so a subscriber that stays connected shows all its gaps. Subscribers have names, by which their
+// connections to the nodes are recognized.
+
+// messageHistory has all messages and subscribers of a run.
+type messageHistory struct {
+	published   []*command             // on a master, in order
+	subscribers map[string]*subscriber // by the name of the client
+}
+
+type subscriber struct {
+	subscriptions map[string][]*subscription // by channel, oldest first
+	judged        int                        // how many of the published messages
+	newest        map[*node]int              // by origin: the sequence of the last message received
+}
+
+// subscription is one execution of SUBSCRIBE for a client.
+type subscription struct {
+	socket    *simnet.Socket // holdfast's end
+	by        *process       // nil for a client without checks
+	node      *node
+	at        time.Duration
+	published int // how many messages preceded it
+}
+
+func (w *world) subscriberNamed(name string) *subscriber {
+	if w.pubsub.subscribers == nil {
+		w.pubsub.subscribers = map[string]*subscriber{}
 	}
-	c.received[text] = true
-	master, publishedAt, since := w.master(), w.net.Now(), c.subscribedAt[channel]
-	if publish := w.commandOf(text); publish != nil && len(publish.runs) > 0 {
-		run := publish.runs[0]
-		if master, publishedAt = run.node, run.at; !run.onMaster {
-			return
-		}
+	if w.pubsub.subscribers[name] == nil {
+		w.pubsub.subscribers[name] = &subscriber{subscriptions: map[string][]*subscription{}, newest: map[*node]int{}}
 	}
-	for _, cmd := range w.commands {
-		if cmd.args[0] != "PUBLISH" || cmd.args[1] != channel || c.received[cmd.args[2]] || len(cmd.runs) == 0 {
-			continue
-		}
-		if run := cmd.runs[0]; run.node == master && run.onMaster && since < run.at && run.at < publishedAt {
-			w.expectCloseForGap(c, cmd, since)
-			return
+	return w.pubsub.subscribers[name]
+}
+
+// recordPubSub records an execution of PUBLISH or SUBSCRIBE. cmd is nil without a token.
+func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
+	switch {
+	case e.Args[0] == "PUBLISH" && cmd != nil && len(cmd.runs) == 0 && e.Node.IsMaster() && !cmd.client.replicaOnly():
+		w.pubsub.published = append(w.pubsub.published, cmd)
+	case strings.EqualFold(e.Args[0], "SUBSCRIBE"):
+		name, _, _ := strings.Cut(e.Conn.Name, "-")
+		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
+		all := w.subscriberNamed(name).subscriptions
+		for _, channel := range e.Args[1:] {
+			all[channel] = append(all[channel], &subscription{e.Conn.Socket.Peer(), w.processOf(name), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)})
 		}
 	}
 }
 
-func (w *world) expectCloseForGap(c *client, missed *command, subscribedAt time.Duration) {
-	w.count("gaps")
-	channel, now := missed.args[1], w.net.Now()
-	w.net.After(gapNoticeTime, func() {
-		probesFail := w.disturbed(stalled|nodeSilent|nodeFull, now) || w.hasOutdatedLogin(c.holdfast) || w.disturbed(passwordChanged, subscribedAt)
-		unsubscribed := !c.channels[channel] || c.subscribedAt[channel] != subscribedAt || len(c.pending) > 0 || c.paused
-		if c.closeReason == "" && !c.left && !unsubscribed && !probesFail {
-			w.violate("subscription", "%s has missed %v, and is still connected", c.name, missed)
+func (w *world) processOf(clientName string) *process {
+	for _, h := range w.holdfasts {
+		if i := slices.IndexFunc(h.clients, func(c *client) bool { return c.name == clientName }); i >= 0 {
+			return h.clients[i].process
 		}
+	}
+	return nil
+}
+
+// checkGap checks that a message is new and in order, and that the client has the earlier ones.
+func (w *world) checkGap(c *client, channel, text string) {
+	s, published, sequence := w.subscriberNamed(c.name), w.pubsub.published, w.executions
+	if publish := w.commandOf(text); publish != nil && len(publish.runs) > 0 {
+		run := publish.runs[0]
+		if run.sequence <= s.newest[run.node] {
+			w.violate("message", "%s gets %s on %s twice or out of order", c.name, text, channel)
+		}
+		if c.received[text], s.newest[run.node], sequence = true, run.sequence, run.sequence; !run.onMaster {
+			return // it may overtake the messages of the master
+		}
+	}
+	for ; s.judged < len(published) && published[s.judged].runs[0].sequence <= sequence; s.judged++ {
+		publish := published[s.judged]
+		if !c.subscribedSince(publish.args[1], publish.runs[0].at) {
+			continue
+		}
+		if w.count("messages due"); c.received[publish.token()] {
+			w.count("messages due and received")
+		} else {
+			w.judgeGap(s.gapAt(c, publish))
+		}
+	}
+}
+
+// subscribedSince reports whether the client has had a confirmed subscription from then until now.
+func (c *client) subscribedSince(channel string, then time.Duration) bool {
+	return c.channels[channel] && c.subscribedAt[channel] < then
+}
+
+// gap is a message that a subscriber has missed.
+type gap struct {
+	c             *client
+	publish       *command
+	run           *execution
+	before, after *subscription // the last before the message, and the next on another connection, if any
+}
+
+func (s *subscriber) gapAt(c *client, publish *command) gap {
+	g := gap{c: c, publish: publish, run: publish.runs[0]}
+	for _, sub := range s.subscriptions[publish.args[1]] {
+		if c.holdfast.bySocket[sub.socket] == nil {
+			continue // holdfast gave up this connection during its handshake
+		}
+		if sub.published <= s.judged {
+			g.before = sub
+		} else if g.after == nil && g.before != nil && sub.socket != g.before.socket {
+			g.after = sub
+		}
+	}
+	return g
+}
+
+func (g gap) String() string { return fmt.Sprintf("%s has missed %v", g.c.name, g.publish) }
+
+func (w *world) judgeGap(g gap) {
+	switch {
+	case g.before == nil:
+		w.violate("subscription", "%v: no node had its subscription", g)
+	case w.ranOnOtherMaster(g):
+		w.exempt("message-on-replaced-master", g)
+	case g.c.replicaOnly():
+		w.expectCloseForGap(g)
+	case g.after == nil:
+		w.violate("subscription", "%v on a connection that still works", g)
+	case g.before.node == g.after.node && w.leftAfterRefusal(g):
+		w.knownFault("refused-command-interrupts-subscription", "subscription", "%v while its refused command waited", g)
+	case w.failedOverBetween(g.before, g.after):
+		w.judgeGapInFailover(g)
+	case w.brokeSoonAfterNewMaster(g):
+		w.knownFault("subscriber-kept-after-kill", "subscription", "%v after the master closed its connection", g)
+	default:
+		w.violate("subscription", "%v, and was subscribed again without a failover", g)
+	}
+}
+
+// leftAfterRefusal reports whether holdfast has closed the subscriber's connection to a new master,
+// because that had just refused one of its commands.
+func (w *world) leftAfterRefusal(g gap) bool {
+	return g.before.socket.BrokeAt() == 0 && w.promotedWithin(g.before, g.c.maxWait()) && slices.ContainsFunc(w.commands, func(cmd *command) bool {
+		return cmd.client == g.c && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.Socket == g.before.socket && a.refusal != "" })
+	})
+}
+
+// promotionGrace is how long holdfast takes a closed connection for a part of the promotion.
+const promotionGrace = 3 * time.Second
+
+func (w *world) brokeSoonAfterNewMaster(g gap) bool {
+	p, brokeAt := g.c.process, g.before.socket.BrokeAt()
+	return brokeAt > 0 && p.cfg.Failover.Release == config.Promoted && (w.promotedWithin(g.before, promotionGrace) || brokeAt < p.startedAt+promotionGrace+time.Second)
+}
+
+// promotedWithin reports whether a subscription has ended within d of a failover to its node.
+func (w *world) promotedWithin(s *subscription, d time.Duration) bool {
+	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		return f.New == s.node && f.promotedAt < s.endedAt() && s.endedAt() < min(f.switchedAt, f.promotedAt+w.sentinel.FailoverTimeout)+d+time.Second
+	})
+}
+
+// ranOnOtherMaster reports whether a message ran on a node that had been replaced, or whose promotion
+// was not kept, while the subscriber used another.
+func (w *world) ranOnOtherMaster(g gap) bool {
+	if g.before.node == g.run.node || g.after != nil && g.after.node == g.run.node {
+		return false
+	}
+	for _, f := range slices.Backward(w.failovers) {
+		if f.promotedAt <= g.run.at {
+			return f.New != g.run.node || f.switchedAt == never && f.end == nil
+		}
+	}
+	return false
+}
+
+// endedAt returns when the subscription's connection broke or was closed, or never.
+func (s *subscription) endedAt() time.Duration {
+	return cmp.Or(s.socket.BrokeAt(), s.socket.ClosedAt(), never)
+}
+
+// failedOverBetween reports whether a failover explains the step from one connection to the next.
+func (w *world) failedOverBetween(before, after *subscription) bool {
+	return before.node != after.node || slices.ContainsFunc(w.failovers, func(f *failover) bool {
+		return f.electedAt < after.at && (f.Old == before.node || f.promotedAt > before.at) &&
+			min(before.endedAt(), after.at) < min(f.switchedAt, f.electedAt+w.fenceTimeout())+time.Second
+	})
+}
+
+// deliveryTime is how long a message takes from a node to a holdfast that is not stalled.
+const deliveryTime = 15 * ms
+
+func (w *world) judgeGapInFailover(g gap) {
+	c, n, sent, leftAt := g.c, g.run.node, g.publish.lastAttempts()[0], g.before.endedAt()
+	onOldMaster := n == g.before.node && (n != g.after.node || sent.at < leftAt)
+	switch {
+	case onOldMaster && (leftAt < g.run.at+deliveryTime || c.wasCutOff(n, g.run.at)):
+		w.exempt("message-lost-with-connection", g)
+	case onOldMaster:
+		w.violate("subscription", "%v, which the old master had sent", g)
+	case sent.by.owner != c.holdfast:
+		w.exempt("message-through-other-holdfast", g)
+	case sent.by != g.after.by || sent.by != g.before.by && sent.by.firstMaster == n.Addr():
+		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
+	case c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
+		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)
+	default:
+		w.violate("subscription", "%v, which was sent before its subscription was restored", g)
+	}
+}
+
+// wasCutOff reports whether the client's holdfast may have had no answer from n since the given time.
+func (c *client) wasCutOff(n *node, since time.Duration) bool {
+	return max(c.process.sim.StalledUntil(), c.holdfast.host.DelayedUntil(n.Host)) > since ||
+		n.was(since, func(c condition) bool { return c.silent || c.full })
+}
+
+// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
+const gapNoticeTime = 600 * ms
+
+// expectCloseForGap checks that a subscriber of role: replica is closed once its replica can be probed.
+func (w *world) expectCloseForGap(g gap) {
+	w.count("gaps on replicas")
+	c, n, start := g.c, g.before.node, w.net.Now()
+	refused := w.hasOutdatedLogin(c.holdfast)
+	w.poll(func() bool {
+		since := w.net.Now() - gapNoticeTime
+		switch {
+		case c.closeReason != "" || c.left || c.received[g.publish.token()] || !c.subscribedSince(g.publish.args[1], g.run.at):
+		case start > since || c.wasCutOff(n, since):
+			return false
+		case refused || w.hasOutdatedLogin(c.holdfast):
+			w.exempt("replica-gap-without-login", g)
+		default:
+			w.violate("subscription", "%v, and is still connected", g)
+		}
+		return true
 	})
 }

@@ -157,6 +157,7 @@ func (w *world) onExecute(e *redismodel.Execution) {
 	for i := 1; i < len(e.Args) && cmd == nil; i++ {
 		cmd = w.commandOf(e.Args[i])
 	}
+	w.recordPubSub(cmd, e)
 	if cmd == nil {
 		w.notePause(e.Args)
 		return

@@ -3,7 +3,6 @@
 package sim
 
 import (
-	"slices"
 	"time"
 
 	"holdfast/internal/sim/simnet"
@@ -22,15 +21,15 @@ var focuses = []focus{
 	{"none", 30, func(*settings, *simnet.Rand) {}},
 	{"switchovers", 5, useSwitchovers},
 	{"switchovers with lag", 3, useSwitchoversWithLag},
-	{"requests", 9, useRequests},
+	{"requests", 11, useRequests},
 	{"session reads", 4, readOwnWrites},
 	{"strong reads", 3, readStrongly},
-	{"confirmed reads", 4, confirmEverything},
+	{"confirmed reads", 5, confirmEverything},
 	{"subscribers of replicas", 3, func(s *settings, r *simnet.Rand) {
 		s.subscribers, s.clients = true, 8
 		s.listeners = []string{"mode: shared", "role: replica, mode: " + simnet.Pick(r, "shared", "dedicated")}
-		s.faults = faultsNamed(simnet.Pick(r, "reload", "kill master", "lag"), "full sync")
-		s.faultGap, s.failoverGap = 1500*ms, simnet.Pick(r, 4*time.Second, 20*time.Second)
+		s.faults = faultsNamed(simnet.Pick(r, "reload", "kill master", "lag"), "full sync", "full sync")
+		s.faultGap, s.failoverGap = time.Second, simnet.Pick(r, 4*time.Second, 20*time.Second)
 	}},
 	{"subscribers", 5, func(s *settings, r *simnet.Rand) {
 		s.subscribers, s.clients, s.switchovers = true, 7, r.OneIn(4)
@@ -42,11 +41,12 @@ var focuses = []focus{
 	}},
 	{"large replies", 2, func(s *settings, r *simnet.Rand) {
 		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 4*time.Second, 4
-		s.listeners[0], s.slowReaders, s.failoverGap = "mode: shared", true, 4*time.Second
-		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, slices.Repeat([]operation{(*plan).large}, 6)
+		s.listeners, s.slowReaders, s.clientBuffer, s.failoverGap = []string{"mode: shared"}, true, "4KiB", 4*time.Second
+		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{(*plan).largeReplies}
 	}},
-	{"passwords", 2, func(s *settings, r *simnet.Rand) {
+	{"passwords", 3, func(s *settings, r *simnet.Rand) {
 		s.logins, s.faults = true, faultsNamed("change password", simnet.Pick(r, "change password", "kill connections", "kill master"))
+		s.listeners = []string{"mode: shared", "mode: dedicated"}
 	}},
 	{"one fault in a healthy cluster", 6, func(s *settings, r *simnet.Rand) {
 		s.faults = faultsNamed(simnet.Pick(r, "demote by hand", "kill node", "partition", "blackhole", "kill connections"))
@@ -55,16 +55,17 @@ var focuses = []focus{
 	{"minority", 4, func(s *settings, r *simnet.Rand) {
 		s.faults = faultsNamed("minority partition", "minority partition", simnet.Pick(r, "minority partition", "reload"))
 		s.sentinels, s.sentinel.Quorum, s.faultGap, s.failoverGap, s.duration = 3, 2, 700*ms, 20*time.Second, 8*time.Second
+		s.firstFailover = simnet.Pick(r, s.firstFailover, s.duration)
 	}},
 	{"max_unreplicated", 3, func(s *settings, r *simnet.Rand) {
 		s.listeners[0] = "mode: " + simnet.Pick(r, "shared", "dedicated") + ", max_unreplicated: 500ms"
 		s.faults = faultsNamed("stop replicas", "stop replicas", simnet.Pick(r, "lag", "freeze node", "reload"))
 		s.faultGap, s.failoverGap = time.Second, 20*time.Second
 	}},
-	{"changes of Sentinels", 5, func(s *settings, r *simnet.Rand) {
+	{"changes of Sentinels", 6, func(s *settings, r *simnet.Rand) {
 		s.listeners = append(s.listeners[:1], simnet.Pick(r, "role: replica", "reads: replicas", "acknowledge: all"))
-		s.faults = faultsNamed(simnet.Pick(r, "reset a Sentinel", "reset all Sentinels"), simnet.Pick(r, "remove from a Sentinel", "remove from all Sentinels"), simnet.Pick(r, "lag", "reload"))
-		s.faultGap, s.failoverGap, s.switchovers = time.Second, simnet.Pick(r, 4*time.Second, 20*time.Second), r.OneIn(4)
+		s.faults = faultsNamed("reset a Sentinel", "reset all Sentinels", simnet.Pick(r, "remove from a Sentinel", "remove from all Sentinels"), simnet.Pick(r, "lag", "reload"))
+		s.firstFailover, s.faultGap, s.failoverGap, s.switchovers = 5*time.Second, 700*ms, simnet.Pick(r, 4*time.Second, 20*time.Second), r.OneIn(4)
 		s.sentinel.ConvertAfter = simnet.Pick(r, 200*ms, 2*time.Second, 8*time.Second)
 	}},
 	{"one fault in every failover", 4, func(s *settings, r *simnet.Rand) {

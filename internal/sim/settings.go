@@ -42,10 +42,11 @@ type settings struct {
 	operations   []operation // if set, the clients use only these and reads
 	losesNothing bool        // no acknowledged write may be lost, whatever happens
 
-	loops     int
-	maxWait   string
-	sections  []string // of holdfast's configuration, as YAML
-	listeners []string // keys of each listener, as YAML
+	loops        int
+	maxWait      string
+	clientBuffer string   // "" for any
+	sections     []string // of holdfast's configuration, as YAML
+	listeners    []string // keys of each listener, as YAML
 
 	secondListener string // likewise for a second master; "" if there is none
 
@@ -88,7 +89,7 @@ func chooseSettings(seed uint64) settings {
 	s.focus = f.name
 	f.apply(&s, r)
 	s.chooseFailurePolicies(r)
-	s.hiddenReplica = s.nodes > 2 && (r.OneIn(8) || s.switchovers && r.OneIn(4))
+	s.hiddenReplica = s.nodes > 2 && (r.OneIn(8) || s.switchovers && r.OneIn(3))
 	if r.OneIn(8) {
 		s.addSecondMaster(r)
 	}
@@ -96,7 +97,7 @@ func chooseSettings(seed uint64) settings {
 		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
 		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s%s}",
 			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s"), s.onCrash()),
-		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", simnet.Pick(r, "4KiB", "1MiB"), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
+		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", cmp.Or(s.clientBuffer, simnet.Pick(r, "4KiB", "1MiB")), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
 	}
 	return s
 }

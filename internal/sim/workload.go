@@ -288,6 +288,17 @@ func (p *plan) large() {
 	}
 }
 
+// largeReplies writes a value that is too large to buffer, and then only reads it.
+func (p *plan) largeReplies() {
+	key := p.prefix + ":" + largeKey
+	if p.leaveScanDB(); len(p.c.w.writes[keyIn(p.state.db, key)]) == 0 && p.lastWrite == nil {
+		p.addOnKey(key, kindWrite, "SET", key, "#"+padding[:150<<10]).large = true
+	}
+	for range simnet.Pick(p.rand, 1, 1, 8) {
+		p.addOnKey(key, kindRead, "MGET", key, "#").large = true
+	}
+}
+
 func (p *plan) transaction() { p.transactionAfter(nil) }
 
 func (p *plan) watchedTransaction() {
@@ -352,14 +363,22 @@ func (p *plan) subscribeToAll() {
 func (p *plan) subscribe() {
 	switch channel := simnet.Pick(p.rand, channels...); {
 	case !p.subscribed[channel]:
-		p.subscribed[channel] = true
-		p.add(kindState, "SUBSCRIBE", channel)
+		p.subscribeTo(channel)
 	case p.rand.OneIn(4):
 		delete(p.subscribed, channel)
 		p.add(kindState, "UNSUBSCRIBE", channel)
 	case p.state.proto == 2:
 		p.add(kindQuery, "PING").want = respclient.Array(respclient.Bulk("pong"), respclient.Bulk(""))
 	}
+}
+
+// subscribeTo first gives the client a name, by which checkGap recognizes its connections.
+func (p *plan) subscribeTo(channel string) {
+	if p.name == "" {
+		p.setName()
+	}
+	p.subscribed[channel] = true
+	p.add(kindState, "SUBSCRIBE", channel)
 }
 
 // subscribeAndRead subscribes with RESP3, which allows other commands.

@@ -47,6 +47,7 @@ type world struct {
 	writes       map[string][]*command // by database and key, in the order of their execution
 	acked        newestWrites          // through any holdfast
 	failovers    []*failover
+	pubsub       messageHistory
 	sentRequests []*request
 
 	dataHistory

@@ -18,6 +18,10 @@ var Exemptions = []Exemption{
 	{"master-lacks-data", 100, "reads", "a read cannot return what its master has lost or never received"},
 
 	// Messages.
+	{"message-on-replaced-master", 3, "messages", "The message ran on a master that had been replaced, which passes it to no other node."},
+	{"message-lost-with-connection", 2, "messages", "The subscriber's connection to the old master ended before the message arrived, and Redis stores none."},
+	{"message-through-other-holdfast", 3, "messages", "In a failover, a client of another holdfast published on the new master first, and Redis stores no message."},
+	{"replica-gap-without-login", 1, "messages", "The replica refuses holdfast's login, and only its INFO shows a full sync."},
 
 	// Errors, waits and closes.
 	{"ran-out-of-order", 100, "uncertain-writes", "Redis runs the rest of a pipeline after refusing a command; that cannot be undone or repeated"},

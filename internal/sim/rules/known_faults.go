@@ -16,6 +16,9 @@ var KnownFaults = []KnownFault{
 	{"refused-probe-checks-nothing", 100, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
+	{"subscriber-kept-after-kill", 2, "TestKilledSubscriberIsClosedSoonAfterFailover", "With release: promoted, a subscriber whose connection breaks within 3 s of a failover, a start or a reload is subscribed again, and misses messages."},
+	{"refused-command-interrupts-subscription", 2, "TestSubscriberGetsMessagesWhileItsWriteWaits", "A subscriber whose command the new master refuses has no subscription until the next attempt."},
+	{"subscriber-reconnects-after-publishers", 2, "TestSubscriberGetsHeldMessageAfterSlowReconnect", "After a failover, a subscriber misses messages of its own holdfast if its new connection is slow or fails, or another process of a reload sends them."},
 
 	// Errors, waits and closes.
 	{"wait-starts-again", 100, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it"},

@@ -1,0 +1,107 @@
+//go:build sim
+
+package sim
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"holdfast/config"
+)
+
+// dialPubSub returns a subscriber that may send other commands, and a publisher.
+func (s *scenario) dialPubSub() (subscriber, publisher *checkedConn) {
+	subscriber, publisher = s.dialChecked(0, 0), s.dialChecked(0, 0)
+	subscriber.do(subscriber.subscribeAndRead)
+	for len(subscriber.subscribed) < len(channels) {
+		subscriber.do(subscriber.subscribeToAll)
+	}
+	publisher.do(publisher.publish)
+	return subscriber, publisher
+}
+
+// publishFor publishes a message every few milliseconds, and waits until the last can have arrived.
+func (c *checkedConn) publishFor(d time.Duration) {
+	for end := c.s.net.Now() + d; c.s.net.Now() < end; c.s.net.Sleep(5 * ms) {
+		c.do(c.publish)
+	}
+}
+
+func (s *scenario) expectAllMessages(subscriber *checkedConn) {
+	s.t.Helper()
+	got, want := len(subscriber.c.received), len(s.pubsub.published)
+	s.require(got == want, "the subscriber has %d of %d messages", got, want)
+}
+
+func TestSubscriberGetsEachMessageThroughFailoverAndReload(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		subscriber, publisher := s.dialPubSub()
+		s.fenceMaster()
+		publisher.send(publisher.publish, publisher.publish)
+		s.finishFailover()
+		s.reload(s.holdfasts[0], 2)
+		publisher.publishFor(time.Second)
+		s.require(subscriber.c.process == s.process() && s.holdfasts[0].started == 2, "the subscriber was not handed over")
+		s.expectAllMessages(subscriber)
+	})
+}
+
+func TestFullOldMasterDoesNotDelaySubscribers(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.disturb(nodeFull)
+		subscriber, publisher := s.dialPubSub()
+		idle := s.dial() // holdfast takes its slot, and not the subscriber's
+		idle.doExpect("WATCH k", replyOK)
+		s.first.SetConfig("maxclients", strconv.Itoa(len(s.first.Conns())))
+		s.dial().send("HELLO 3", "GET k") // needs another shared connection
+		s.net.Sleep(50 * ms)
+		s.fenceMaster()
+		publisher.send(publisher.publish)
+		s.finishFailover()
+		publisher.publishFor(time.Second)
+		s.expectAllMessages(subscriber)
+	})
+}
+
+func TestKilledSubscriberIsClosedSoonAfterFailover(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		_, publisher := s.dialPubSub()
+		s.fenceMaster()
+		s.finishFailover()
+		publisher.publishFor(time.Second)
+		s.disturb(connsKilled)
+		for _, c := range s.second.Conns() {
+			if c.Subscribed() {
+				c.Kill()
+			}
+		}
+		publisher.publishFor(time.Second)
+	}, func(s *settings) { s.sections[0] = "failover: {release: promoted}" })
+}
+
+func TestSubscriberGetsMessagesWhileItsWriteWaits(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		subscriber, publisher := s.dialPubSub()
+		s.fenceMaster()
+		s.finishFailover()
+		publisher.do(publisher.publish)
+		s.second.SetConfig("min-replicas-to-write", "1") // it has no replica yet, and holdfast learns that from the refusal
+		subscriber.send(subscriber.overwrite, subscriber.setName)
+		publisher.publishFor(time.Second)
+	})
+}
+
+func TestSubscriberGetsHeldMessageAfterSlowReconnect(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		_, publisher := s.dialPubSub()
+		s.fenceMaster()
+		publisher.send(publisher.publish)
+		s.paused.Paused = false
+		s.await("the new master", func() bool { return s.view().Serving() })
+		s.disturb(partitioned)
+		s.net.Partition(s.holdfasts[0].host, s.second.Host) // drops the subscriber's SYN
+		s.net.After(100*ms, s.net.Heal)
+		publisher.publishFor(2 * time.Second)
+	})
+}
