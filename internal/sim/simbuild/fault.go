@@ -32,7 +32,9 @@ func (t Test) String() string { return t.Dir + " " + t.Name }
 func (t Test) Package() string { return path.Join(module, t.Dir) }
 
 // RunsSeeds reports whether the test depends on what seeds do, which every change can shift.
-func (t Test) RunsSeeds() bool { return t.Package() == Package && strings.Contains(t.Name, "Seeds") }
+func (t Test) RunsSeeds() bool {
+	return t.Package() == Package && (strings.HasPrefix(t.Name, "TestSeeds") || strings.HasPrefix(t.Name, "TestFullSet"))
+}
 
 // ErrNoTest is the error for a fault that does not name its test.
 var ErrNoTest = errors.New(`expected one line "Test: DIRECTORY TestName"`)

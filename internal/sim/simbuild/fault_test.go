@@ -3,18 +3,63 @@ package simbuild
 import (
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"testing"
 )
 
+// numFaults makes it deliberate to delete a fault. If the code has changed, rewrite the fault instead.
+const numFaults = 91
+
 func TestEveryFaultApplies(t *testing.T) {
-	const root, minFaults = "../../..", 20
+	const root = "../../.."
 	faults, err := Faults(root)
-	if err != nil || len(faults) < minFaults {
-		t.Errorf("found %d faults, want at least %d: %v", len(faults), minFaults, err)
+	if err != nil || len(faults) != numFaults {
+		t.Errorf("found %d faults, but numFaults is %d (error: %v)", len(faults), numFaults, err)
 	}
 	for _, f := range faults {
 		if _, err := f.Apply(root); err != nil {
 			t.Errorf("%s: %v", f.Name, err)
+		}
+		if test, err := f.Test(); err != nil {
+			t.Errorf("%s: %v", f.Name, err)
+		} else if !isDeclared(t, root, test) {
+			t.Errorf("%s: %s has no %s", f.Name, test.Dir, test.Name)
+		}
+	}
+}
+
+// isDeclared ignores the name of a subtest, which only a run can check.
+func isDeclared(t *testing.T, root string, test Test) bool {
+	files, err := filepath.Glob(filepath.Join(root, test.Dir, "*_test.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	function, _, _ := strings.Cut(test.Name, "/")
+	return slices.ContainsFunc(files, func(file string) bool {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Contains(string(text), "\nfunc "+function+"(")
+	})
+}
+
+func TestFaultNamesOneScriptedTest(t *testing.T) {
+	fault := Fault{file: filepath.Join(t.TempDir(), "fault.txt")}
+	for text, want := range map[string]Test{ // zero for an error
+		"Text.\nTest: proxy TestA\n":             {"proxy", "TestA"},
+		"Test: internal/sim TestA/shared\n":      {"internal/sim", "TestA/shared"},
+		"Text.\n":                                {},
+		"Test: TestA\n":                          {},
+		"Test: proxy TestA\nTest: proxy TestB\n": {},
+		"Test: ./internal/sim TestSeeds\n":       {},
+	} {
+		if err := os.WriteFile(fault.file, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := fault.Test(); got != want || (err != nil) != (want == Test{}) {
+			t.Errorf("%q: got %v, %v, want %v", text, got, err, want)
 		}
 	}
 }
