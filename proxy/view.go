@@ -110,6 +110,7 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 		l.leaveUpstream(s)
 	case v.Serving():
 		u.setState(upstreamSuspended)
+		s.wait.retry.failures = min(s.wait.retry.failures, maxResendAttempts) // no command has broken this connection
 		l.onUpstreamLost(u, "")
 	default:
 		u.setState(upstreamSuspended)
