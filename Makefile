@@ -59,7 +59,7 @@ test-containers: container-deps
 		$(SUITE) -output-of internal/e2e/containers
 
 check:
-	for target in lint test test-full test-containers; do $(MAKE) --no-print-directory $$target; done
+	for target in lint test test-full sim-faults test-containers; do $(MAKE) --no-print-directory $$target; done
 
 lint: format vet cross staticcheck shellcheck
 
@@ -160,9 +160,9 @@ SIM = CGO_ENABLED=0 go run -trimpath ./internal/sim/cmd \
 sim:
 	@$(SIM) $(ARGS)
 
-# Plants each fault of internal/sim/testdata/faults, and fails unless the seeds of make test find it.
-# ARGS=NAME selects a fault, and with SEED=7 prints a trace. ARGS=-keep-going counts the seeds that find it.
-sim-faults:
+# Plants each fault of internal/sim/testdata/faults, and fails unless the test that it names finds it.
+# ARGS=NAME selects a fault. SEED, SEEDS and ARGS=-keep-going run seeds instead. See docs/simulator.md.
+sim-faults: redis
 	@$(SIM) -faults $(ARGS)
 
 # Benchmarks, about 25 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
