@@ -112,10 +112,15 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 
 // changedMasterAt returns when, before at, p last began to serve another master, or -never.
 func (p *process) changedMasterAt(at time.Duration) time.Duration {
-	changed, master := -never, p.firstMaster
-	for _, v := range p.views {
-		if since := p.w.net.TimeOf(v.Since); v.Serving() && v.Master != master && since <= at {
+	changed, master := -never, ""
+	for i, v := range p.views {
+		since := p.w.net.TimeOf(v.Since)
+		switch {
+		case !v.Serving() || v.Master == master || since > at:
+		case master != "":
 			changed, master = since, v.Master
+		case i+1 == len(p.views) || p.views[i+1].Since.Sub(v.Since) > sampleInterval: // its loops start a little later
+			master = v.Master
 		}
 	}
 	return changed
