@@ -20,8 +20,13 @@ import (
 
 // messageHistory has all messages and subscribers of a run.
 type messageHistory struct {
-	published   []*command             // on a master, in order
+	published   []publication          // on a master, in order
 	subscribers map[string]*subscriber // by the name of the client
+}
+
+type publication struct {
+	*command
+	inReload bool // its holdfast had several processes
 }
 
 type subscriber struct {
@@ -33,7 +38,6 @@ type subscriber struct {
 // subscription is one execution of SUBSCRIBE for a client.
 type subscription struct {
 	socket    *simnet.Socket // holdfast's end
-	by        *process       // nil for a client without checks
 	node      *node
 	at        time.Duration
 	published int // how many messages preceded it
@@ -53,24 +57,15 @@ func (w *world) subscriberNamed(name string) *subscriber {
 func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
 	switch {
 	case e.Args[0] == "PUBLISH" && cmd != nil && len(cmd.runs) == 0 && e.Node.IsMaster() && !cmd.client.replicaOnly():
-		w.pubsub.published = append(w.pubsub.published, cmd)
+		w.pubsub.published = append(w.pubsub.published, publication{cmd, len(cmd.client.holdfast.processes) > 1})
 	case strings.EqualFold(e.Args[0], "SUBSCRIBE"):
 		name, _, _ := strings.Cut(e.Conn.Name, "-")
 		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
 		all := w.subscriberNamed(name).subscriptions
 		for _, channel := range e.Args[1:] {
-			all[channel] = append(all[channel], &subscription{e.Conn.Socket.Peer(), w.processOf(name), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)})
+			all[channel] = append(all[channel], &subscription{e.Conn.Socket.Peer(), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)})
 		}
 	}
-}
-
-func (w *world) processOf(clientName string) *process {
-	for _, h := range w.holdfasts {
-		if i := slices.IndexFunc(h.clients, func(c *client) bool { return c.name == clientName }); i >= 0 {
-			return h.clients[i].process
-		}
-	}
-	return nil
 }
 
 // checkGap checks that a message is new and in order, and that the client has the earlier ones.
@@ -106,12 +101,12 @@ func (c *client) subscribedSince(channel string, then time.Duration) bool {
 // gap is a message that a subscriber has missed.
 type gap struct {
 	c             *client
-	publish       *command
+	publish       publication
 	run           *execution
 	before, after *subscription // the last before the message, and the next on another connection, if any
 }
 
-func (s *subscriber) gapAt(c *client, publish *command) gap {
+func (s *subscriber) gapAt(c *client, publish publication) gap {
 	g := gap{c: c, publish: publish, run: publish.runs[0]}
 	for _, sub := range s.subscriptions[publish.args[1]] {
 		if c.holdfast.bySocket[sub.socket] == nil {
@@ -212,7 +207,7 @@ func (w *world) judgeGapInFailover(g gap) {
 		w.violate("subscription", "%v, which the old master had sent", g)
 	case sent.by.owner != c.holdfast:
 		w.exempt("message-through-other-holdfast", g)
-	case sent.by != g.after.by || sent.by != g.before.by && sent.by.firstMaster == n.Addr():
+	case g.publish.inReload:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
 	case c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)

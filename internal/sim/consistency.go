@@ -36,6 +36,7 @@ func confirmEverything(s *settings, r *simnet.Rand) {
 	const keys = "consistency: strong, acknowledge: all"
 	s.listeners = []string{"mode: shared, reads: replicas, " + keys, simnet.Pick(r, "mode: shared, reads: replicas, ", "mode: shared, ", "mode: dedicated, ") + keys}
 	s.faults = append(faultsNamed("lag", "small lag", "reload"), crashFaults...)
+	s.faults = append(s.faults, crashFaults...) // they need a healthy cluster, so many attempts fail
 	s.operations = []operation{(*plan).overwrite, (*plan).overwrite}
 	s.losesNothing, s.preferredReplica, s.sentinel.DownAfter = true, !r.OneIn(3), simnet.Pick(r, 500*ms, time.Second)
 	s.failoverGap = simnet.Pick(r, 4*time.Second, 20*time.Second)

@@ -41,7 +41,7 @@ var focuses = []focus{
 	}},
 	{"large replies", 2, func(s *settings, r *simnet.Rand) {
 		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 4*time.Second, 4
-		s.listeners, s.slowReaders, s.clientBuffer, s.failoverGap = []string{"mode: shared"}, true, "4KiB", 4*time.Second
+		s.listeners, s.slowReaders, s.failoverGap = []string{"mode: shared"}, true, 4*time.Second
 		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{(*plan).largeReplies}
 	}},
 	{"passwords", 3, func(s *settings, r *simnet.Rand) {

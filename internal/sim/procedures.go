@@ -45,7 +45,7 @@ func useSwitchoversWithLag(s *settings, r *simnet.Rand) {
 func useRequests(s *settings, r *simnet.Rand) {
 	s.keepFewFaults(r)
 	s.requests, s.switchovers = true, r.OneIn(5)
-	crashes := faultsNamed("kill master", "kill master, one replica lags", "kill master, one replica lags", "restart master at once", "leave no master", "leave no master")
+	crashes := faultsNamed("kill master", "kill master, one replica lags", "kill master, one replica lags", "restart master at once", "leave no master", "leave no master", "leave no master")
 	s.faults = append(s.faults, simnet.Pick(r, crashes...), simnet.Pick(r, crashes...), simnet.Pick(r, crashes...))
 	s.nodes, s.holdfasts, s.clients = max(s.nodes, simnet.Pick(r, 2, 3)), 1+r.IntN(3), min(s.clients, 5)
 	s.faultGap, s.failoverGap = simnet.Pick(r, time.Second, 3*time.Second), simnet.Pick(r, 4*time.Second, 20*time.Second)

@@ -36,17 +36,16 @@ type settings struct {
 	largeValues      bool
 	hotKey           bool // most commands use one key
 	subscribers      bool // clients of role: replica subscribe, and most others publish
-	slowReaders      bool // all clients often stop reading
+	slowReaders      bool // all clients often stop reading, and holdfast has little memory for their replies
 	impatient        bool // all clients leave if a reply takes long
 
 	operations   []operation // if set, the clients use only these and reads
 	losesNothing bool        // no acknowledged write may be lost, whatever happens
 
-	loops        int
-	maxWait      string
-	clientBuffer string   // "" for any
-	sections     []string // of holdfast's configuration, as YAML
-	listeners    []string // keys of each listener, as YAML
+	loops     int
+	maxWait   string
+	sections  []string // of holdfast's configuration, as YAML
+	listeners []string // keys of each listener, as YAML
 
 	secondListener string // likewise for a second master; "" if there is none
 
@@ -93,11 +92,15 @@ func chooseSettings(seed uint64) settings {
 	if r.OneIn(8) {
 		s.addSecondMaster(r)
 	}
+	maxBytes, clientBuffer := simnet.Pick(r, "64KiB", "256MiB", "256MiB"), simnet.Pick(r, "4KiB", "1MiB")
+	if s.slowReaders {
+		maxBytes, clientBuffer = "64KiB", "4KiB"
+	}
 	s.sections = []string{
-		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, simnet.Pick(r, "64KiB", "256MiB", "256MiB")),
+		fmt.Sprintf("hold: {max_wait: %s, max_bytes: %s}", s.maxWait, maxBytes),
 		fmt.Sprintf("failover: {release: %s, reissue_blocking: %t, demote_old_master: %t, fence_timeout: %s%s}",
 			simnet.Pick(r, config.Confirmed, config.Promoted), !r.OneIn(3), r.OneIn(3), simnet.Pick(r, "2s", "5s"), s.onCrash()),
-		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", cmp.Or(s.clientBuffer, simnet.Pick(r, "4KiB", "1MiB")), simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
+		fmt.Sprintf("limits: {loops: ${LOOPS}, client_buffer: %s, replay_bytes: %s}", clientBuffer, simnet.Pick(r, "4KiB", "1MiB", "1MiB")),
 	}
 	return s
 }

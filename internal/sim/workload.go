@@ -294,7 +294,7 @@ func (p *plan) largeReplies() {
 	if p.leaveScanDB(); len(p.c.w.writes[keyIn(p.state.db, key)]) == 0 && p.lastWrite == nil {
 		p.addOnKey(key, kindWrite, "SET", key, "#"+padding[:150<<10]).large = true
 	}
-	for range simnet.Pick(p.rand, 1, 1, 8) {
+	for range simnet.Pick(p.rand, 1, 8) {
 		p.addOnKey(key, kindRead, "MGET", key, "#").large = true
 	}
 }
