@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 
+	"holdfast/config"
 	"holdfast/node"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/replication"
@@ -289,7 +290,7 @@ func (l *loop) onOffsetReply(r *replicaConn, reply []byte) bool {
 	r.replInfo, r.replInfoAt = info, l.now
 	r.lacksMasterData = info.HasNoData() || !r.upstream.backend.master.tracker.HadStream(info.ID, info.PrevID)
 	l.resumeAnswered(r, info.Position)
-	if info.IsMaster && r.upstream.backend.view.Serving() {
+	if b := r.upstream.backend; info.IsMaster && (b.view.Serving() || b.master.role == config.RoleReplica) {
 		l.onReplicaLost(r, "reports role:master")
 		return false
 	}

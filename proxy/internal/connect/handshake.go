@@ -60,9 +60,9 @@ func HasRole(role string, want config.Role) bool {
 }
 
 // checkRole returns an error if role is wrong for the requested connection. While no master is
-// serving, reads may still go to a replica that has been promoted.
+// serving, the reads of a master's listener may still go to a replica that has been promoted.
 func (h *handshake) checkRole(role string) error {
-	if role == "" || h.Purpose != ReplicaReads && HasRole(role, h.Role) || h.Purpose == ReplicaReads && (role != "master" || !h.Tracker.View().Serving()) {
+	if role == "" || h.Purpose != ReplicaReads && HasRole(role, h.Role) || h.Purpose == ReplicaReads && (role != "master" || h.Role == config.RoleMaster && !h.Tracker.View().Serving()) {
 		return nil
 	}
 	return errors.New("reports role:" + role)
