@@ -44,7 +44,8 @@ func (w *world) checkConfirmed(cmd *command, write *execution) {
 	if copies, required := w.copies(write), max(1, int(l.Acknowledge)); copies < required {
 		w.report(waiver, "acknowledge", "%v is answered, but only %d of %d replicas have its data", cmd, copies, required)
 	} else if n := w.findNode(func(n *node) bool {
-		return l.Acknowledge == config.AckAll && !n.received(write.Entry) && n.followed(run.master(), run.at-ackInterval, never, time.Second)
+		return l.Acknowledge == config.AckAll && run.at > w.tenures[0].start+ackInterval &&
+			!n.received(write.Entry) && n.followed(run.master(), run.at-ackInterval, never, time.Second)
 	}); n != nil {
 		w.report(waiver, "acknowledge", "%v is answered, but the usable replica %s lacks its data", cmd, n.Host.Name)
 	}
@@ -68,7 +69,8 @@ func (cmd *command) mayBeOnlyCopy() bool {
 	if cmd.queued() {
 		return slices.ContainsFunc(cmd.tx.members, (*command).writes) || cmd.beyondReplayBytes
 	}
-	return cmd.kind == kindPop || cmd.script != "" || slices.Contains(cmd.args, "GET")
+	isEmpty := slices.Contains([]string{ok, "$-1\r\n", "_\r\n"}, string(cmd.answeredBy.Reply))
+	return !isEmpty && (cmd.kind == kindPop || cmd.script != "" || slices.Contains(cmd.args, "GET"))
 }
 
 // wasReplaced reports whether the node of run has restarted or got a successor since it became master.
@@ -97,7 +99,7 @@ func (w *world) checkWaitReply(cmd *command, reported int) {
 // its listener had been unreplicated for longer than max_unreplicated.
 func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
 	l := cmd.client.listener
-	if l.MaxUnreplicated == 0 || cmd.args[0] == "PUBLISH" {
+	if l.MaxUnreplicated == 0 || cmd.args[0] == "PUBLISH" || cmd.client.unauthenticated {
 		return
 	}
 	w.limited[l.Address] = slices.DeleteFunc(w.limited[l.Address], func(earlier *command) bool {

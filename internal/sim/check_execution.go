@@ -46,7 +46,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		w.report(w.judgeAbandonedPop(c, run), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
 	}
 	if c.replicaOnly() && run.Entry != nil {
-		w.report(w.judgeWriteOnReplicaListener(run), "routing", "%v was applied on a listener with role: replica", cmd)
+		w.report(w.judgeMasterOnReplicaListener(run), "routing", "%v was applied on a listener with role: replica", cmd)
 	}
 	if cmd.applied() > 1 {
 		w.report(w.judgeRepetition(cmd), "write-twice", "%v ran twice", cmd)

@@ -104,7 +104,7 @@ func (w *world) findLoss(cmd *command, write *execution) (l loss, lost bool) {
 	// The Sentinels did not name the node that ran it: no longer, or not yet.
 	var replacedAt time.Duration
 	for i, t := range w.tenures[1 : current+1] {
-		if previous := w.tenures[i]; cmd.writes() && previous.node == write.node || has(previous) || previous.node == write.node && t.start <= write.at {
+		if previous := w.tenures[i]; has(previous) || previous.node == write.node && t.start <= write.at {
 			l.failover, replacedAt = t.failover, t.start
 		}
 	}
@@ -121,13 +121,28 @@ func (w *world) findLoss(cmd *command, write *execution) (l loss, lost bool) {
 func (w *world) judgeLoss(l loss) verdict {
 	switch {
 	case l.cmd.client.replicaOnly():
-		return w.judgeWriteOnReplicaListener(l.write)
+		return w.judgeMasterOnReplicaListener(l.write)
+	case w.ranBeforeForeseeableDemotion(l.write):
+		return knownAs("new-process-ignores-stale-sentinel").when(l.write.attempt.by.startedAt >= l.write.node.stateAt(l.write.at).roleSince-eventDelay)
 	case l.failover != nil:
 		return w.judgeFailoverLoss(l, l.failover)
 	case l.discard != nil:
 		return w.judgeDiscard(l, l.discard)
 	}
 	return exemptAs("revoked-promotion").when(l.revoked != nil)
+}
+
+// ranBeforeForeseeableDemotion reports whether a Sentinel has demoted the new master that ran a write,
+// because it still had its role from an earlier failover, and would have told holdfast so.
+func (w *world) ranBeforeForeseeableDemotion(run *execution) bool {
+	const longestHold = 5 * time.Second
+	f := w.lastFailover(func(f *failover) bool { return f.New == run.node && f.promotedAt == run.node.stateAt(run.at).roleSince })
+	if f == nil {
+		return false
+	}
+	later := run.node.stateAt(f.promotedAt + min(w.sentinel.ConvertAfter, longestHold))
+	return later.follows == f.Old && slices.Max(f.knownAt) > later.roleSince &&
+		!slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return !run.attempt.by.couldAsk(s, f.electedAt, later.roleSince) })
 }
 
 // judgeDiscard judges a loss by the state in which a node had just replaced its data.
@@ -159,7 +174,7 @@ func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 		v = w.judgeFence(l, f)
 	}
 	switch {
-	case v == violation:
+	case v.grade <= gradeKnownFault:
 	case r != nil && r.switchover.succeeded():
 		return w.judgeSwitchoverLoss(l, f, r)
 	case l.cmd.confirmedByAll():
@@ -183,11 +198,11 @@ func (w *world) judgeFence(l loss, f *failover) verdict {
 	case run.at >= f.fenceEnd():
 		return exemptAs("unseen-failover").when(run.at <= n.outcome)
 	case run.at > max(n.election, n.promotion)+eventDelay && f.Old == run.node:
-		return violation
+		return f.judgeIgnored()
 	case run.at <= at && (!promoted.followed(run.node, from-resumeTime, at, harmlessLag) || !run.node.stateAt(min(at, run.at+harmlessLag)).running):
 		return exemptAs("replica-behind")
 	}
-	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay)
+	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay).or(f.judgeIgnored())
 }
 
 // judgeSwitchoverLoss has no exemption, because the switchover has reported success or has itself
@@ -205,20 +220,28 @@ func (w *world) judgeLeftOut(l loss, f *failover) verdict {
 	unreachable := func(from, to time.Duration) bool {
 		return n.wasBetween(from, to, isSilent) || slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return w.wasCut(s.Host, n.Host, from, to) })
 	}
+	hidden := knownAs("all-ignores-hidden-replica").when(!n.Announced())
+	at := f.promotion()
+	wasUsable := at-p.startedAt > recoveryTime && n.followed(l.write.node, at-recoveryTime, at, never)
+	answering := 0
+	for _, s := range w.sentinels {
+		if !w.wasCut(p.owner.host, s.Host, at, at) || !w.wasCut(p.owner.host, s.Host, to, to) {
+			answering++
+		}
+	}
 	switch {
-	case !n.Announced():
-		return knownAs("all-ignores-hidden-replica")
-	case f.promotion() <= to && (!p.couldAsk(f.Leader, f.electedAt, to) || to >= f.fenceEnd()):
-		return knownAs("all-ignores-promoted-replica")
-	case f.promotion() <= from && n.followed(l.write.node, f.promotion()-ackInterval, f.promotion(), never):
-		return violation
+	case at <= to && (!p.couldAsk(f.Leader, f.electedAt, to) || to >= f.fenceEnd()):
+		return knownAs("all-ignores-promoted-replica").when(answering >= w.sentinel.Quorum || !wasUsable).or(hidden)
+	case at <= from && wasUsable:
+		return hidden
 	case unreachable(from, to) || w.findNode(func(r *node) bool {
 		return r != l.write.node && r.stateAt(to).data.Has(l.write.Entry) && r.Priority <= n.Priority
 	}) != nil:
 		return exemptAs("absent-replica-promoted")
 	}
-	since := from - recoveryTime - w.sentinel.ConvertAfter
-	return knownAs("all-ignores-rejoining-replica").when(unreachable(since, to) || n.wasBetween(since, to, func(c condition) bool { return c.master }))
+	// A Sentinel lists a node as a replica after its next INFO.
+	since := from - probeTime - max(w.sentinel.ConvertAfter, w.sentinel.Period+w.sentinel.HelloDelay)*5/4
+	return knownAs("all-ignores-rejoining-replica").when(unreachable(since, to) || n.wasBetween(since, to, func(c condition) bool { return c.master })).or(hidden)
 }
 
 // returnedWith reports whether n had a write when it was next running.

@@ -67,6 +67,8 @@ func (w *world) checkRead(cmd *command, frame string) {
 	cmd.onReplica = !slices.ContainsFunc(cmd.runs, func(r *execution) bool { return r.onMaster && string(r.Reply) == frame })
 	if cmd.onReplica {
 		w.checkReplicaRead(cmd)
+	} else if c.replicaOnly() && !slices.ContainsFunc(cmd.results(), func(r *execution) bool { return !r.onMaster }) {
+		w.report(w.judgeMasterOnReplicaListener(cmd.answeredBy), "routing", "%v is answered by a master on a listener with role: replica", cmd)
 	}
 	elements := respclient.Decode(frame).Elems
 	for i, key := range cmd.keys {

@@ -151,12 +151,13 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	if !w.requests || !to.IsMaster() || to != w.master() || to.term != to.restartedInTerm || !p.served[nodeTerm{to, to.term - 1}] {
 		return
 	}
-	// holdfast recognizes the master's data by its replication ids.
 	r := w.betterReplica(to, to)
-	if r == nil || !slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) {
+	if r == nil {
 		return
 	}
-	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(!p.loginRefused() && !p.couldProbe(r, to.killedAt))).
+	// Only a replication id that holdfast has seen shows that the replica has the master's earlier data.
+	unrecognizable := !slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
+	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
 	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }

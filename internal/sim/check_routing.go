@@ -54,7 +54,7 @@ func (w *world) judgeMaster(p *process, n *node) verdict {
 	for _, f := range w.failovers {
 		// A selected node that is a master already looks promoted.
 		early := p.cfg.Failover.Release == config.Promoted && (f.promotedAt != never || n.IsMaster())
-		if f.New == n && (f.switchedAt != never || early && now <= f.noticeOf(p).outcome) {
+		if f.New == n && (f.switchedAt != never || early && now <= min(f.noticeOf(p).outcome, f.endedAt+recoveryTime)) {
 			epoch = max(epoch, f.Epoch)
 		}
 	}
@@ -65,12 +65,17 @@ func (w *world) judgeMaster(p *process, n *node) verdict {
 		}
 		switch notice := f.noticeOf(p); {
 		case f.Old == n && now >= notice.election+eventDelay && now < f.fenceEnd():
-			return violation
+			return f.judgeIgnored()
 		case f.switchedAt != never && n != w.master():
 			v = exemptAs("unseen-failover").when(now <= notice.outcome)
 		}
 	}
 	return v
+}
+
+// judgeIgnored judges that a process has not acted on the events of f.
+func (f *failover) judgeIgnored() verdict {
+	return knownAs("reset-leader-is-ignored").when(f.afterReset)
 }
 
 // judgeRefusedProbes judges that p has not learned what its probes of n would have shown.
@@ -89,8 +94,8 @@ func (w *world) judgeWrongRole(run *execution) verdict {
 		or(a.by.judgeRefusedProbes(n, a.at-roleAge))
 }
 
-// judgeWriteOnReplicaListener has no excuse for a Sentinel's promotion, which closes the connections.
-func (w *world) judgeWriteOnReplicaListener(run *execution) verdict {
+// judgeMasterOnReplicaListener has no excuse for a Sentinel's promotion, which closes the connections.
+func (w *world) judgeMasterOnReplicaListener(run *execution) verdict {
 	since := run.node.stateAt(run.at).roleSince
 	return w.judgeWrongRole(run).when(w.lastFailover(func(f *failover) bool { return f.New == run.node && f.promotedAt == since }) == nil)
 }

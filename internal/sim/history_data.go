@@ -45,7 +45,7 @@ type nodeState struct {
 
 // recordData starts the records. The nodes and the Sentinels must exist.
 func (w *world) recordData() {
-	w.dataHistory = dataHistory{tenures: []*tenure{{node: w.master()}}, cuts: map[route]intervals{}, limited: map[string][]*command{}}
+	w.dataHistory = dataHistory{tenures: []*tenure{{node: w.master(), start: w.net.Now()}}, cuts: map[route]intervals{}, limited: map[string][]*command{}}
 	for _, n := range w.nodes {
 		n.states = []nodeState{{data: n.History(), running: true, follows: w.nodeAt(n.MasterAddr())}}
 		n.OnChange = func() { w.recordState(n) }

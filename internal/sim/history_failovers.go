@@ -22,6 +22,7 @@ type failover struct {
 	kept                                       redismodel.History // of the new master, at its promotion
 	knownAt                                    []time.Duration    // when each Sentinel learned the outcome, or never
 	notices                                    map[*process]*notice
+	afterReset                                 bool // all Sentinels had just forgotten each other
 	end                                        func(time.Duration)
 }
 
@@ -34,6 +35,9 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	if f == nil {
 		f = &failover{Failover: model, w: w, electedAt: now, promotedAt: never, switchedAt: never, endedAt: never, oldTerm: model.Old.(*node).term,
 			knownAt: slices.Repeat([]time.Duration{never}, len(w.sentinels)), notices: map[*process]*notice{}, end: w.disturb(failingOver)}
+		f.afterReset = len(w.sentinels) > 1 && !slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
+			return !s.LackedReplicas(now - 2*w.sentinel.Period - probeTime)
+		})
 		if r != nil && r.switchover == nil {
 			w.count("requested failovers")
 		}

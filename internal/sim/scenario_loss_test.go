@@ -79,6 +79,44 @@ func TestAllWaitsForHiddenReplica(t *testing.T) {
 	}, withPreferredHiddenReplica, withListener("acknowledge: all"))
 }
 
+// failBackBeforeStaleSentinel promotes the first node again while the last Sentinel still takes it for an
+// old master. That Sentinel does not learn of the promotion, and reverts it.
+func failBackBeforeStaleSentinel(t *testing.T, meanwhile func(*scenario)) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.failOverBy(s.sentinels[0])
+		s.net.Sleep(500 * ms)
+		s.first.ReplicaOf(s.second.Addr())
+		for _, other := range s.sentinels[:2] {
+			s.net.Partition(s.sentinels[2].Host, other.Host)
+		}
+		s.net.Sleep(500 * ms)
+		s.failOverBy(s.sentinels[0])
+		meanwhile(s)
+		s.await("the demotion", func() bool { return !s.first.IsMaster() })
+		s.net.Sleep(100 * ms)
+	}, withThreeSentinels, func(s *settings) { s.sentinel.ConvertAfter = 2 * time.Second })
+}
+
+func TestWritesWaitForStaleSentinel(t *testing.T) { failBackBeforeStaleSentinel(t, func(*scenario) {}) }
+
+func TestReloadKeepsHoldForStaleSentinel(t *testing.T) {
+	failBackBeforeStaleSentinel(t, func(s *scenario) { s.reload(s.holdfasts[0], 1) })
+}
+
+// The other two Sentinels find each other first.
+func TestFailoverAfterResetIsFenced(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		for _, other := range s.sentinels[1:] {
+			s.net.Partition(s.sentinels[0].Host, other.Host)
+		}
+		s.injectReset(true)
+		s.net.Sleep(1100 * ms)
+		s.failOverBy(s.sentinels[0])
+	}, withThreeSentinels)
+}
+
 func TestMaxUnreplicatedRefusesUntilReplicaCatchesUp(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c, other := s.dialChecked(0, 0), s.dialChecked(0, 0)
@@ -191,4 +229,17 @@ func TestMinorityStopsWritingWithoutLogin(t *testing.T) {
 		s.partition(minoritySide)
 		s.net.Sleep(minorityLimit + time.Second)
 	}, withLogins, withAutomaticFailover)
+}
+
+// After the failover of two nodes there is no replica until the old master is demoted.
+func TestEventualReplicaListenerLeavesPromotedReplica(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.require(c.do(c.get)[0].outcome == succeeded, "the replica does not answer")
+		s.require(s.sentinels[0].Failover() == nil, "no failover starts")
+		for range 100 {
+			c.do(c.get)
+			s.net.Sleep(10 * ms)
+		}
+	}, withListener("role: replica, consistency: eventual"), withMaxWait(50*ms), func(s *settings) { s.sentinel.ConvertAfter = 8 * time.Second })
 }

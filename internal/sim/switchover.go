@@ -54,6 +54,9 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 				w.net.Logf(p.name, "the switchover ends: %v", err)
 				if err == nil {
 					w.count("switchovers")
+					if w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never }) == nil {
+						w.violate("no-master", "the switchover of %s succeeds without a promotion", p.name)
+					}
 				} else if s.asked {
 					w.count("switchovers that failed after their request")
 				}

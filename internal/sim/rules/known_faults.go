@@ -12,6 +12,8 @@ var KnownFaults = []KnownFault{
 	{"switchover-resumes-before-promotion", 100, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 100, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"request-promotes-unlinked-replica", 100, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
+	{"reset-leader-is-ignored", 100, "TestFailoverAfterResetIsFenced", "after SENTINEL RESET on all, the events of a leader that has not found the others are ignored"},
+	{"new-process-ignores-stale-sentinel", 100, "TestReloadKeepsHoldForStaleSentinel", "a process that starts after a promotion does not wait for a Sentinel that is about to revert it"},
 	{"busy-master-passes-restart-check", 100, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
 	{"refused-probe-checks-nothing", 100, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
