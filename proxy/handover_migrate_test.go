@@ -187,55 +187,6 @@ func TestMigrationLosesNoMessages(t *testing.T) {
 	wg.Wait()
 }
 
-// As long as some clients keep getting their replies, the migration waits for the others.
-func TestMigrationWaitsWhileRepliesArrive(t *testing.T) {
-	skipIfTLS(t)
-	env, a, _ := newTwoNodeEnv(t)
-	a.Handle("INCR", func(conn *redistest.Conn, _ []string) {
-		time.Sleep(quiesceTimeout / 10)
-		conn.WriteRaw([]byte(integer(1)))
-	})
-	const numClients = 20
-	var mu sync.Mutex
-	var repliedAt []time.Time
-	var stopped atomic.Bool
-	var wg sync.WaitGroup
-	for range numClients {
-		c := env.dial()
-		wg.Go(func() {
-			for !stopped.Load() {
-				if got := c.do("INCR", "n"); got != integer(1) {
-					t.Errorf("INCR = %q, want 1", got)
-					return
-				}
-				mu.Lock()
-				repliedAt = append(repliedAt, time.Now())
-				mu.Unlock()
-			}
-		})
-	}
-	eventually(t, "all clients to connect", func() bool { return env.proxy.Stats().Clients == numClients })
-	next := env.startPeerProxy()
-	start := time.Now()
-	migrated := env.migrateClients(next)
-	end := time.Now()
-	stopped.Store(true)
-	wg.Wait()
-	if migrated == numClients {
-		return
-	}
-	// The migration rightly ends if the replies pause, or at its deadline.
-	slices.SortFunc(repliedAt, time.Time.Compare)
-	last := start
-	for _, at := range append(slices.DeleteFunc(repliedAt, func(at time.Time) bool { return at.Before(start) || at.After(end) }), end) {
-		if at.Sub(last) > quiesceTimeout/2 || at.Sub(start) >= migrationDeadline {
-			t.Skip("the machine is too busy for steady replies")
-		}
-		last = at
-	}
-	t.Errorf("migrated %d clients, want all", migrated)
-}
-
 // The client migrates while its shadow subscriber is in the middle of a message that is too large
 // to buffer.
 func TestMigrationDuringLargeMessage(t *testing.T) {

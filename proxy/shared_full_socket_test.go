@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -162,6 +163,14 @@ func TestFullUpstreamResumesAfterAbortedFailover(t *testing.T) {
 	env.checkEachSetRanOnce(a, clients, value)
 }
 
+func (env *testEnv) setSharedSendBuffers(size int) {
+	env.forEachSharedUpstream(func(u *upstream) {
+		if err := syscall.SetsockoptInt(u.fd, syscall.SOL_SOCKET, syscall.SO_SNDBUF, size); err != nil {
+			env.t.Error(err)
+		}
+	})
+}
+
 // numPartlySent returns how many clients have a partly written command.
 func (env *testEnv) numPartlySent() (n int) {
 	env.t.Helper()
@@ -184,17 +193,21 @@ func TestPartlySentCommandExpires(t *testing.T) {
 	disableStallRerouting(t)
 	for _, outcome := range []string{"answered", "aborted", "promoted"} {
 		t.Run(outcome, func(t *testing.T) {
-			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(time.Hour) })
+			env, a, b := newTwoNodeEnv(t, withLongFence, func(cfg *config.Config) {
+				cfg.Hold.MaxWait = config.Duration(time.Hour)
+				cfg.Sentinel.Timeout = config.Duration(testTimeout) // commands that are fully written must not expire
+			})
 			gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
 			b.Handle("GET", redistest.Raw(bulk("slow")))
 			stalled := env.dialStalledClient(a, "GET")
+			// The socket can fill at the end of a command, because a TLS record ends there unless more
+			// commands wait. Once they do, a larger buffer fills within one of them.
+			env.setSharedSendBuffers(16 << 10)
 			clients, _ := env.fillSharedUpstream()
+			env.setSharedSendBuffers(128 << 10)
+			eventually(t, "a partly written command", func() bool { return env.numPartlySent() > 0 })
 			env.fenceMaster()
-			n := env.numPartlySent()
-			if n == 0 && tlsEverywhere {
-				t.Skip("the socket filled between two commands, which can happen at a TLS record boundary")
-			}
-			if n != 1 {
+			if n := env.numPartlySent(); n != 1 {
 				t.Fatalf("%d commands are partly written, want 1", n)
 			}
 			setMaxWait := func(d time.Duration) {
@@ -204,7 +217,15 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			}
 			setMaxWait(time.Millisecond) // only now, because filling the socket may take any time
 			eventually(t, "all commands that are not fully written to expire", func() bool {
-				return env.numPartlySent() == 0 && env.proxy.Stats().Masters[0].Waiting == 0
+				held := 0
+				env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+					for s := range l.allSessions() {
+						if s.isHolding() && !s.pending.CurrentFullySent() {
+							held++
+						}
+					}
+				})
+				return env.numPartlySent() == 0 && held == 0
 			})
 			setMaxWait(time.Hour)
 			switch outcome {

@@ -2,7 +2,9 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -11,6 +13,7 @@ import (
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 // fullCopies returns the number of full copies that all nodes have sent.
@@ -53,8 +56,67 @@ func (env *switchoverEnv) startWriter() (check func()) {
 	}
 }
 
+const longFence = "failover: {fence_timeout: 1m}\n"
+
+// switchOverWithSlowPromotion runs a switchover whose promotion comes after the demotion, and at least
+// delay later. Sentinel leaves about 50 ms for the demotion, which a loaded machine can miss, so the
+// test promotes the selected replica itself. The simulator tests that the time suffices.
+func (env *switchoverEnv) switchOverWithSlowPromotion(delay time.Duration, args ...string) (code int, output string) {
+	t := env.t
+	renameSlaveOf := func(to string) {
+		for _, sentinel := range env.Sentinels {
+			mustDo(t, sentinel, "SENTINEL", "SET", "mymaster", "rename-command", "SLAVEOF", to)
+		}
+	}
+	renameSlaveOf("UNKNOWN")
+	out, done := newLogBuffer(), make(chan int, 1)
+	go func() { done <- run(t.Context(), append([]string{"switchover", "-a", env.health}, args...), out, out) }()
+	line := out.await(t, "demoted: ")
+	env.awaitSentinelLog("+failover-state-wait-promotion")
+	time.Sleep(delay)
+	renameSlaveOf("SLAVEOF")
+	for _, n := range env.Nodes {
+		if strings.Contains(line, "replica of "+n.Addr+",") {
+			env.awaitOffsetOfOldMaster(n)
+			mustDo(t, n, "REPLICAOF", "NO", "ONE")
+		}
+	}
+	code = <-done
+	t.Log(out)
+	return code, out.String()
+}
+
+func (env *switchoverEnv) await(check func() error) {
+	env.t.Helper()
+	ctx, cancel := context.WithTimeout(env.t.Context(), testTimeout)
+	defer cancel()
+	if err := rig.Poll(ctx, 5*time.Millisecond, check); err != nil {
+		env.t.Fatal(err)
+	}
+}
+
+func (env *switchoverEnv) awaitSentinelLog(text string) {
+	env.await(func() error {
+		if !slices.ContainsFunc(env.Sentinels, func(n *redistest.Node) bool { return strings.Contains(n.Log(), text) }) {
+			return fmt.Errorf("no Sentinel has logged %s", text)
+		}
+		return nil
+	})
+}
+
+func (env *switchoverEnv) awaitOffsetOfOldMaster(n *redistest.Node) {
+	env.await(func() error {
+		want, oldErr := env.oldMaster.Info(env.t.Context(), "replication")
+		got, err := n.Info(env.t.Context(), "replication")
+		if err = cmp.Or(oldErr, err); err == nil && got["master_repl_offset"] != want["master_repl_offset"] {
+			err = fmt.Errorf("%s is behind the old master", n)
+		}
+		return err
+	})
+}
+
 func TestSwitchoverMakesNoFullCopy(t *testing.T) {
-	env := startEnvWithNodeArgs(t, "")
+	env := startEnvWithNodeArgs(t, longFence)
 	env.startExpiringKeys()
 	direct, err := respclient.Dial(env.oldMaster.Addr, testTimeout)
 	if err != nil {
@@ -62,25 +124,15 @@ func TestSwitchoverMakesNoFullCopy(t *testing.T) {
 	}
 	defer direct.Close()
 	defer env.startWriter()()
-	// The demotion has about 50 ms, which a loaded machine can miss. A late demotion always needs a copy.
-	for range 4 {
-		before := env.fullCopies()
-		code, output := env.switchover()
-		if code != exitOK {
-			t.Fatalf("exit code %d", code)
-		}
-		if strings.Contains(output, "2 of 2 replicas following") && strings.Contains(output, "full copies: 0\n") {
-			if got := env.fullCopies() - before; got != 0 {
-				t.Errorf("the nodes made %d full copies", got)
-			}
-			(&client{direct}).wantClosed(t)
-			return
-		}
-		if err := env.Cluster.AwaitReady(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+	before := env.fullCopies()
+	code, output := env.switchOverWithSlowPromotion(0)
+	if code != exitOK || !strings.Contains(output, "2 of 2 replicas following") || !strings.Contains(output, "full copies: 0\n") {
+		t.Errorf("exit code %d, want 0 and two replicas that follow without a full copy", code)
 	}
-	t.Error("each switchover made a full copy")
+	if got := env.fullCopies() - before; got != 0 {
+		t.Errorf("the nodes made %d full copies", got)
+	}
+	(&client{direct}).wantClosed(t)
 }
 
 // Without the rights for a demotion, or with the flag, the old master is left to Sentinel.
@@ -167,9 +219,13 @@ func TestDemotionIsNotUndoneAfterAnnouncement(t *testing.T) {
 
 // Once the old master is demoted, the timeout no longer decides the result.
 func TestSwitchoverSucceedsIfFailoverOutlastsTimeout(t *testing.T) {
-	env := startEnvWithNodeArgs(t, "")
-	code, output := env.switchover("--timeout", "1s")
-	if strings.Contains(output, "demoted: ") && (code != exitOK || !strings.Contains(output, "is now a replica of")) {
+	const timeout = 5 * time.Second
+	env := startEnvWithNodeArgs(t, longFence)
+	for _, sentinel := range env.Sentinels {
+		mustDo(t, sentinel, "SENTINEL", "SET", "mymaster", "failover-timeout", 60000)
+	}
+	code, output := env.switchOverWithSlowPromotion(timeout, "--timeout", timeout.String())
+	if code != exitOK || !strings.Contains(output, "is now a replica of") {
 		t.Errorf("exit code %d, want 0 and a complete demotion", code)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -48,10 +49,10 @@ func takeAndReleaseLock(c *respclient.Conn, key string) error {
 	}
 }
 
-// switchOverUnderLocks runs a switchover while eight clients take and release locks, and one keeps
-// its WATCH. It checks the reported count, and returns how many releases failed.
-func (env *switchoverEnv) switchOverUnderLocks() int32 {
-	t := env.t
+// Eight clients take and release locks, and one keeps its WATCH, for which the switchover waits in vain.
+// A loaded machine can stall the others for as long, so the simulator tests that they finish.
+func TestSwitchoverWaitsForTransactionsAndReportsAbortedOnes(t *testing.T) {
+	env := startSwitchoverEnv(t, "")
 	idle := env.dial(t).Conn
 	if err := exchange(idle, "WATCH k\r\n", "+OK\r\n"); err != nil {
 		t.Fatal(err)
@@ -81,19 +82,9 @@ func (env *switchoverEnv) switchOverUnderLocks() int32 {
 	if err := exchange(idle, "MULTI\r\nDEL k\r\nEXEC\r\n", "+OK\r\n", "+QUEUED\r\n", "*-1\r\n"); err != nil {
 		t.Error(err)
 	}
-	return aborted.Load()
-}
-
-// Busy clients release all their locks. A client that keeps its WATCH does not stop the switchover,
-// and is reported.
-func TestSwitchoverLetsWatchTransactionsFinish(t *testing.T) {
-	env := startSwitchoverEnv(t, "")
-	// A loaded machine can stall a client for longer than it is awaited. Without that wait, some
-	// releases fail in nearly every switchover.
-	for range 3 {
-		if env.switchOverUnderLocks() == 0 {
-			return
-		}
+	var fencedAfter int
+	fmt.Sscan(regexp.MustCompile(`\d+ ms  fenced: `).FindString(output), &fencedAfter)
+	if fencedAfter < 250 {
+		t.Errorf("the master was fenced after %d ms, without the wait for the open transaction", fencedAfter)
 	}
-	t.Error("each switchover aborted the transaction of a busy client")
 }

@@ -180,7 +180,8 @@ func (s scenario) run(k kernel) (lines []string) {
 }
 
 // compare checks that a scenario logs the same on the model and on Linux. Loopback delivers a packet
-// within the call that sends it, but a busy kernel may defer that, so a difference is retried.
+// within the call that sends it, but a busy kernel may defer that, so Linux's result is the first
+// that occurs three times. The model runs once, and has no part in that choice.
 func compare(t *testing.T, s scenario) {
 	t.Helper()
 	var got, want []string
@@ -189,17 +190,19 @@ func compare(t *testing.T, s scenario) {
 		m.call(func() { p.client.NewProcess("test").Own(func() { m.poller = NewPoller() }) })
 		got = s.run(m)
 	})
-	for range 5 {
+	for seen := map[string]int{}; seen[fmt.Sprint(want)] < 3; seen[fmt.Sprint(want)]++ {
+		if len(seen) > 10 {
+			t.Fatalf("Linux has no usual result: %v", seen)
+		}
 		l := newLinux(t)
 		want = s.run(l)
 		for fd := range l.open {
 			l.close(fd)
 		}
-		if slices.Equal(got, want) {
-			return
-		}
 	}
-	t.Errorf("model:\n\t%s\nLinux:\n\t%s", strings.Join(got, "\n\t"), strings.Join(want, "\n\t"))
+	if !slices.Equal(got, want) {
+		t.Errorf("model:\n\t%s\nLinux:\n\t%s", strings.Join(got, "\n\t"), strings.Join(want, "\n\t"))
+	}
 }
 
 // script returns a scenario of steps such as "a write" on the two ends of a connection. After each
