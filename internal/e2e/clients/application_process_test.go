@@ -33,6 +33,7 @@ type applicationSpec struct {
 	program         string   // with a backlog, it enqueues a job for each number on its standard input
 	workers         []string // further processes; without them, program also runs the jobs
 	backlog         int      // jobs that keep the workers busy during the crash; 0 without a queue
+	popped          int      // jobs that its workers can have removed from Redis, and not yet begun
 	systemInstalled bool     // as in library
 }
 
@@ -63,7 +64,8 @@ type application struct {
 	done    map[string]int // how often each job has run
 	errors  []string
 	wrong   []string
-	limit   int // jobs that may be queued or running
+	atRisk  []string // see markPoppedJobs
+	limit   int      // jobs that may be queued or running
 }
 
 func startApplication(t *testing.T, spec applicationSpec, goProgram string, addrs map[string]string) *application {
@@ -226,18 +228,33 @@ func (a *application) repeats() (sum int) {
 	return sum
 }
 
-// finish waits until every job has run that was enqueued without an error.
+// pending returns the jobs that were enqueued without an error and have not run, oldest first.
+func (a *application) pending() []string {
+	return slices.DeleteFunc(slices.Clone(a.queued), func(job string) bool { return a.done[job] > 0 })
+}
+
+// markPoppedJobs records which jobs the workers may be fetching as the master dies. A direct connection
+// loses these too. They are the oldest ones, after at most as many that are running.
+func (a *application) markPoppedJobs() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	pending := a.pending()
+	a.atRisk = pending[:min(len(pending), 2*a.popped)]
+}
+
+// finish waits until no job is pending, except those that the crash caught in a pop.
 func (a *application) finish() {
 	a.t.Helper()
 	a.await(func() error {
-		if lost := slices.DeleteFunc(slices.Clone(a.queued), func(job string) bool { return a.done[job] > 0 }); len(lost) > 0 {
+		lost := a.pending()
+		if len(lost) > a.popped || slices.ContainsFunc(lost, func(job string) bool { return !slices.Contains(a.atRisk, job) }) {
 			return fmt.Errorf("%d of %d jobs have not run: %v", len(lost), len(a.queued), lost)
 		}
 		return nil
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.t.Logf("%s %s: %d done, %d again, %d errors", a.name, a.version, len(a.done), a.repeats(), len(a.errors))
+	a.t.Logf("%s %s: %d done, %d again, %d errors, %d lost in a pop", a.name, a.version, len(a.done), a.repeats(), len(a.errors), len(a.pending()))
 	row := fmt.Sprintf("| %s %s |", a.name, a.version)
 	if !strings.Contains(compatibilitySection(a.t, "Applications"), row) && (!a.systemInstalled || os.Getenv("CI") == "true") {
 		a.t.Errorf("docs/compatibility.md has no row %q", row)

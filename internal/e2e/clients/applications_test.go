@@ -18,9 +18,9 @@ var applicationListeners = map[string]string{
 }
 
 var applications = []applicationSpec{
-	{name: "Sidekiq", backlog: 8, systemInstalled: true, program: "ruby sidekiq_app.rb", workers: []string{"sidekiq -c 2 -r ./sidekiq_app.rb"}},
-	{name: "Celery", backlog: 40, systemInstalled: true, program: "{python} celery_app.py", workers: []string{"{python} -m celery -A celery_app worker -c 2"}},
-	{name: "rq", backlog: 20, systemInstalled: true, program: "{python} rq_app.py", workers: []string{"{python} rq_app.py worker", "{python} rq_app.py worker"}},
+	{name: "Sidekiq", backlog: 8, popped: 2, systemInstalled: true, program: "ruby sidekiq_app.rb", workers: []string{"sidekiq -c 2 -r ./sidekiq_app.rb"}},
+	{name: "Celery", backlog: 40, popped: 8, systemInstalled: true, program: "{python} celery_app.py", workers: []string{"{python} -m celery -A celery_app worker -c 2"}},
+	{name: "rq", backlog: 20, popped: 2, systemInstalled: true, program: "{python} rq_app.py", workers: []string{"{python} rq_app.py worker", "{python} rq_app.py worker"}},
 	{name: "BullMQ", backlog: 8, program: "node ../node/bullmq.js"},
 	{name: "asynq", backlog: 8, program: "{go} asynq {host} {port}"},
 	{name: "redsync", program: "{go} redsync {host} {port}"},
@@ -31,6 +31,13 @@ var applications = []applicationSpec{
 // TestApplicationsSurviveSwitchoverReloadAndCrash runs all applications at once, with the settings
 // of docs/compatibility.md, on replicas that lag.
 func TestApplicationsSurviveSwitchoverReloadAndCrash(t *testing.T) {
+	// The master dies under load, so a pop may be replicated and never answered.
+	t.Run("sudden crash", func(t *testing.T) { testApplications(t, 0) })
+	// Many more writes miss the replicas. Every replicated pop is answered, so no job may be lost.
+	t.Run("replication fails first", func(t *testing.T) { testApplications(t, time.Second) })
+}
+
+func testApplications(t *testing.T, unreplicated time.Duration) {
 	requireApplications(t)
 	goProgram := buildGo(t)
 	// The lags differ, so that one replica still lacks a write when the other has confirmed it.
@@ -89,7 +96,15 @@ func TestApplicationsSurviveSwitchoverReloadAndCrash(t *testing.T) {
 		a.fillBacklog()
 	}
 	step("backlog", func() error { return c.AwaitReady(t.Context()) })
-	step("crash", func() error { return crashMaster(t, c) })
+	step("crash", func() error {
+		return crashMaster(t, c, unreplicated, func() {
+			if unreplicated == 0 {
+				for _, a := range apps {
+					a.markPoppedJobs()
+				}
+			}
+		})
+	})
 	for _, a := range apps {
 		a.stopProducing()
 	}
@@ -99,22 +114,20 @@ func TestApplicationsSurviveSwitchoverReloadAndCrash(t *testing.T) {
 }
 
 // crashMaster makes the master's last writes miss the replicas, and its last commands go
-// unanswered. It returns when there is a new master.
-//
-// The pause after the cut keeps out the one loss that docs/compatibility.md admits: a job whose pop
-// is replicated, but which its worker has not got, or in Celery has not started, when the master dies.
-func crashMaster(t *testing.T, c *redistest.Cluster) error {
+// unanswered. It calls died at the master's death, and returns when there is a new one.
+func crashMaster(t *testing.T, c *redistest.Cluster, unreplicated time.Duration, died func()) error {
 	old, err := c.Master(t.Context())
 	if err != nil {
 		return err
 	}
 	old.CutReplication()
-	time.Sleep(time.Second)
+	time.Sleep(unreplicated)
 	if err := old.Freeze(); err != nil {
 		return err
 	}
 	time.Sleep(300 * time.Millisecond)
 	old.Kill()
+	died()
 	_, err = c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
 	return err
 }

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -230,20 +231,30 @@ func TestYieldWithoutMigration(t *testing.T) {
 	}
 }
 
-// yield moves the address from m to the other node, and checks the command's output. It retries,
-// because the other node may be too busy to answer in time.
-func (m *machine) yield(wantOutput string) {
+// yieldNotBegun matches the errors that come before a node touches the address or a client: the other
+// node has not agreed, which a busy one may not do in time, or this one is not the owner yet.
+var yieldNotBegun = regexp.MustCompile(`cannot yield vip redis: (dial tcp |\S+:\d+: )|does not own the addresses`)
+
+// yieldOnce waits until both nodes are ready, and returns the result of the one move that begins.
+// It calls prepare before each request.
+func (m *machine) yieldOnce(prepare func()) (output string, err error) {
 	m.env.Helper()
-	m.env.await("the other node takes the address", func() error {
-		out, err := m.runYield()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		if !strings.Contains(out, wantOutput) {
-			m.env.Fatalf("unexpected output of holdfast yield: %s", out)
+	m.env.await("the other node agrees to take the address", func() error {
+		prepare()
+		if output, err = m.runYield(); err != nil && yieldNotBegun.MatchString(output) {
+			return fmt.Errorf("%w: %s", err, output)
 		}
 		return nil
 	})
+	return output, err
+}
+
+// yield moves the address from m to the other node, and checks the command's output.
+func (m *machine) yield(wantOutput string) {
+	m.env.Helper()
+	if out, err := m.yieldOnce(func() {}); err != nil || !strings.Contains(out, wantOutput) {
+		m.env.Fatalf("holdfast yield returned %q, %v", out, err)
+	}
 }
 
 // runYield runs holdfast yield on the machine and returns its output.
@@ -333,14 +344,10 @@ func TestClientsStayWhenMigrationTargetFails(t *testing.T) {
 
 	// The target disappears after it is told to resume the clients. It may have resumed them, so
 	// the source must close its copies of the connections.
-	env.await("the target is told to resume the clients", func() error { // retried: the node may be too busy to answer in time
-		n2.startFakePeer(ready, `{}`)
-		out, err := n1.runYield()
-		if err == nil || !strings.Contains(out, "stopped responding after it was told to resume") {
-			return fmt.Errorf("holdfast yield returned %q, %v", out, err)
-		}
-		return nil
-	})
+	out, err := n1.yieldOnce(func() { n2.startFakePeer(ready, `{}`) })
+	if err == nil || !strings.Contains(out, "stopped responding after it was told to resume") {
+		t.Fatalf("holdfast yield returned %q, %v", out, err)
+	}
 	env.owners.Await(t, "n1")
 	env.await("all client connections are closed", func() error {
 		for i := range load.counters {
