@@ -175,11 +175,8 @@ chaos: deps build
 
 # Clients check every reply while the master changes, for 10 minutes. Values for ARGS:
 #   -duration 1h -clients 200   a longer run
-#   -failovers                  300 planned failovers with each failover.release (80 minutes)
-#   -failovers=20 -release promoted
 #   -reload                     a reload every second
 #   -reads replicas             reads go to replicas
-#   -crashes                    50 crashes with lagging replicas, for each acknowledge (4 minutes)
 soak: deps build
 	go run ./internal/tools/soak/cmd $(ARGS)
 

@@ -122,7 +122,7 @@ func (c *Cluster) newNode(name string, port int) (*Node, error) {
 func (c *Cluster) startNodes(ctx context.Context) error {
 	master, replicas := c.Nodes[0], c.Nodes[1:]
 	for i, n := range c.Nodes {
-		replicaOf := master.announcedAddr()
+		replicaOf := master.AnnouncedAddr()
 		if n == master {
 			replicaOf = ""
 		}
@@ -131,7 +131,7 @@ func (c *Cluster) startNodes(ctx context.Context) error {
 		}
 	}
 	for _, s := range c.Sentinels {
-		conf := c.opts.sentinelConf(s, s.sentinelID, master.announcedAddr(), replicas)
+		conf := c.opts.sentinelConf(s, s.sentinelID, master.AnnouncedAddr(), replicas)
 		if err := os.WriteFile(s.confPath(), []byte(conf), 0o600); err != nil {
 			return err
 		}
@@ -163,7 +163,7 @@ func (c *Cluster) publishHellos(ctx context.Context, s *Node) error {
 			continue
 		}
 		hello := strings.Join([]string{other.Host.Addr(), portOf(other.Addr), other.sentinelID, "0",
-			c.opts.MasterName, c.Nodes[0].Host.Addr(), portOf(c.Nodes[0].announcedAddr()), "0"}, ",")
+			c.opts.MasterName, c.Nodes[0].Host.Addr(), portOf(c.Nodes[0].AnnouncedAddr()), "0"}, ",")
 		if _, err := s.Do(ctx, "PUBLISH", "__sentinel__:hello", hello); err != nil {
 			return err
 		}
@@ -221,7 +221,7 @@ func (c *Cluster) MasterName() string { return c.opts.MasterName }
 // NodeAt returns the data node or Sentinel with this address, or nil.
 func (c *Cluster) NodeAt(addr string) *Node {
 	for _, n := range c.allNodes() {
-		if n.Addr == addr || n.announcedAddr() == addr {
+		if n.Addr == addr || n.AnnouncedAddr() == addr {
 			return n
 		}
 	}

@@ -54,7 +54,7 @@ func (o Options) sentinelConf(n *Node, id, master string, replicas []*Node) stri
 		fmt.Fprintf(&b, "sentinel auth-pass %s %q\n", name, o.Password)
 	}
 	for _, r := range replicas {
-		fmt.Fprintf(&b, "sentinel known-replica %s %s\n", name, spaceSeparated(r.announcedAddr()))
+		fmt.Fprintf(&b, "sentinel known-replica %s %s\n", name, spaceSeparated(r.AnnouncedAddr()))
 	}
 	for _, line := range o.SentinelConf {
 		fmt.Fprintln(&b, line)

@@ -25,8 +25,8 @@ func (c *Cluster) startRelays() (err error) {
 // sourceIP returns the loopback address from which data node i connects to its master.
 func sourceIP(i int) string { return fmt.Sprint("127.0.0.", 10+i) }
 
-// announcedAddr returns the address by which the Sentinels and the replicas know n.
-func (n *Node) announcedAddr() string {
+// AnnouncedAddr returns the address by which the Sentinels and the replicas know n.
+func (n *Node) AnnouncedAddr() string {
 	if n.relay != nil {
 		return n.relay.Addr()
 	}
@@ -38,7 +38,7 @@ func (n *Node) announcedAddr() string {
 func (c *Cluster) AddressMap() string {
 	var pairs []string
 	for _, n := range c.Nodes {
-		pairs = append(pairs, fmt.Sprintf("%q: %q", n.announcedAddr(), n.Addr))
+		pairs = append(pairs, fmt.Sprintf("%q: %q", n.AnnouncedAddr(), n.Addr))
 	}
 	return "{" + strings.Join(pairs, ", ") + "}"
 }

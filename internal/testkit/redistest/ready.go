@@ -43,7 +43,7 @@ func (c *Cluster) checkReplication(ctx context.Context, master *Node) error {
 			return checkReplicasOnline(info)
 		}
 		if info["role"] != "slave" || info["master_link_status"] != "up" ||
-			info["master_host"] != master.Host.Addr() || info["master_port"] != portOf(master.announcedAddr()) {
+			info["master_host"] != master.Host.Addr() || info["master_port"] != portOf(master.AnnouncedAddr()) {
 			return fmt.Errorf("%s reports role:%s, master %s:%s, link %s", n.Name, info["role"],
 				info["master_host"], info["master_port"], info["master_link_status"])
 		}
@@ -71,7 +71,7 @@ func (c *Cluster) checkSentinelReady(ctx context.Context, s, master *Node) error
 		return err
 	}
 	m := fieldMap(reply)
-	if addr := net.JoinHostPort(m["ip"], m["port"]); m["flags"] != "master" || m["runid"] == "" || addr != master.announcedAddr() {
+	if addr := net.JoinHostPort(m["ip"], m["port"]); m["flags"] != "master" || m["runid"] == "" || addr != master.AnnouncedAddr() {
 		return fmt.Errorf("%s reports master %s with flags %s (run id %q)", s.Name, addr, m["flags"], m["runid"])
 	}
 	return errors.Join(

@@ -29,6 +29,7 @@ import (
 type Config struct {
 	Variant
 	Fault        Fault
+	Run          int    // counts the runs of this fault from 1
 	Slowdown     int    // divides the rate of every client; 0 means 1
 	Server       string // passed to redistest.Find
 	Endpoint     Endpoint
@@ -36,18 +37,21 @@ type Config struct {
 	Duration     time.Duration // how long the clients keep running after the fault; 0 means until the cluster has recovered
 	ReplyTimeout time.Duration // wait for one reply; 0 means 40 s, longer than an endpoint may hold a command
 	Log          io.Writer     // receives the endpoint's output, then the timeline and the tail of each node's log; must be safe for concurrent use; nil discards
+
+	Progress func(format string, args ...any) // is told of each round of the fault "failovers"; may be nil
 }
 
 // Variant modifies a fault. The zero value changes nothing.
 type Variant struct {
 	Nodes        int    `json:"nodes,omitempty"`         // number of data nodes; 0 means 3
 	Switchovers  int    `json:"switchovers,omitempty"`   // length of a series of switchovers; 0 means DefaultSwitchovers
+	Failovers    int    `json:"failovers,omitempty"`     // rounds of the fault "failovers"; 0 means DefaultFailovers
 	LateDemotion bool   `json:"late_demotion,omitempty"` // run holdfast switchover with --late-demotion
 	OnCrash      string `json:"on_crash,omitempty"`      // holdfast's failover.on_crash; "" means the fault's own
 }
 
-// DefaultSwitchovers is the default of Variant.Switchovers.
-const DefaultSwitchovers = 5
+// The defaults of Variant.Switchovers and Variant.Failovers.
+const DefaultSwitchovers, DefaultFailovers = 5, 300
 
 const (
 	defaultReplyTimeout = 40 * time.Second
@@ -60,6 +64,9 @@ const (
 func (f Fault) ClusterOptions() redistest.Options {
 	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf,
 		DownAfter: f.downAfter, Args: f.serverArgs}
+	if f.lagging {
+		o.Lags = []time.Duration{randomLag(), randomLag(), randomLag()}
+	}
 	if f.UsesVIP {
 		o.Endpoints = vipNodes + 1
 	}
@@ -102,7 +109,11 @@ func RunOn(ctx context.Context, c *redistest.Cluster, cfg Config) (*Report, erro
 		return nil, err
 	}
 	defer env.tearDown()
-	return cfg.execute(ctx, env, endpoint, cfg.newRunState(env.clientHost(), endpoint))
+	state := cfg.newRunState(env.clientHost(), endpoint)
+	if cfg.Fault.HasRounds() {
+		return cfg.executeRounds(ctx, env, endpoint, state)
+	}
+	return cfg.execute(ctx, env, endpoint, state)
 }
 
 // setUp prepares the environment for the fault and starts the endpoint in it. Env.tearDown undoes
@@ -111,6 +122,9 @@ func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, en
 	env = newEnv(c)
 	env.holdfast = cfg.Fault.holdfast
 	env.holdfast.onCrash, env.holdfast.lateDemotion = cmp.Or(cfg.OnCrash, env.holdfast.onCrash), cfg.LateDemotion
+	if cfg.Fault.lagging {
+		env.sentinelKeys = ", address_map: " + c.AddressMap()
+	}
 	if cfg.Fault.setUp != nil {
 		err = cfg.Fault.setUp(ctx, env)
 	}
@@ -131,6 +145,10 @@ func (cfg Config) withDefaults() Config {
 	}
 	cfg.Slowdown = max(1, cfg.Slowdown)
 	cfg.Switchovers = cmp.Or(cfg.Switchovers, DefaultSwitchovers)
+	cfg.Failovers = cmp.Or(cfg.Failovers, DefaultFailovers)
+	if cfg.Progress == nil {
+		cfg.Progress = func(string, ...any) {}
+	}
 	if cfg.ReplyTimeout == 0 {
 		cfg.ReplyTimeout = defaultReplyTimeout
 	}
@@ -159,6 +177,9 @@ func (cfg Config) newRunState(from *redistest.Host, endpoint *RunningEndpoint) *
 
 // execute runs the workload and the fault, then evaluates the clients' histories.
 func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, state *runState) (*Report, error) {
+	if cfg.Fault.writersOnly {
+		cfg.Clients = 1 // the writers are the first group
+	}
 	load := newWorkload(state, cfg.Clients)
 	if cfg.Fault.expiringKeys {
 		load.add(newExpiryClient(load.newClient("expiry")))
@@ -166,7 +187,7 @@ func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoi
 	observer := observeRoles(ctx, env.Nodes, state.elapsed, cfg.Slowdown)
 	load.start()
 	t := new(timeline)
-	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed, switchovers: cfg.Switchovers}
+	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed, switchovers: cfg.Switchovers, run: cfg.Run}
 	err := cfg.runFault(ctx, inj, load, t)
 	t.end = state.elapsed()
 	load.stopAndWait()

@@ -16,7 +16,7 @@ type Env struct {
 	*redistest.Cluster
 	virtualAddr       string             // shared by two endpoints; "" means a single endpoint with its own address
 	endpointSentinels []string           // Sentinel addresses in the endpoint's configuration
-	sentinelAuth      string             // Sentinel credentials, as a fragment of the endpoint's configuration
+	sentinelKeys      string             // more keys of holdfast's section sentinel, each after a comma
 	foreign           *redistest.Cluster // another application's cluster, or nil
 	holdfast          holdfastSettings
 	cleanups          []func() // run by tearDown in reverse order
@@ -66,7 +66,7 @@ var noEventsACL = []string{"user application on >secret resetchannels -@all +aut
 
 // setUpRestrictedUser makes the endpoint log in as the user of noEventsACL.
 func setUpRestrictedUser(_ context.Context, env *Env) error {
-	env.sentinelAuth = ", username: application, password: secret"
+	env.sentinelKeys = ", username: application, password: secret"
 	return nil
 }
 

@@ -32,6 +32,10 @@ type Fault struct {
 	// FreezesEndpoint means that the endpoint gets no CPU time during the failover. When it
 	// resumes, it cannot tell whether the replies waiting for it were sent before the promotion.
 	FreezesEndpoint bool
+	// Confirmed means that replicas confirm each write, so none may be lost although the master fails.
+	Confirmed bool
+	// MustLose marks the control of such a fault. Unless its runs lose some write, the fault proves nothing.
+	MustLose bool
 	// NeedsNamespaces means that the fault partitions the network, which requires root.
 	NeedsNamespaces bool
 	// HoldfastOnly means that the fault applies to no other endpoint.
@@ -55,6 +59,9 @@ type Fault struct {
 	GoalPromoted, GoalConfirmed time.Duration
 
 	downAfter    time.Duration // the Sentinels' down-after-milliseconds; 0 means 1 s
+	maxInterval  time.Duration // between the rounds of a fault that is repeated; see repeat.go
+	lagging      bool          // the replicas lag
+	writersOnly  bool          // the other kinds of clients are left out
 	serverArgs   []string      // extra arguments for the data nodes
 	holdfast     holdfastSettings
 	expiringKeys bool                              // an additional client sets keys that expire
@@ -62,6 +69,9 @@ type Fault struct {
 	setUp        func(context.Context, *Env) error // optional; runs before the endpoint starts
 	inject       func(context.Context, *injector) error
 }
+
+// HasRounds reports whether a run injects the fault Variant.Failovers times.
+func (f Fault) HasRounds() bool { return f.maxInterval != 0 }
 
 // Target write gaps for a planned failover, and for a crash that the Sentinels must detect first.
 const (
@@ -112,6 +122,11 @@ var Faults = []Fault{
 		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{lag: true, restart: true}.inject},
 	{Name: "no-master", Title: "planned failover, new master demoted just after its announcement", Strict: true, DemotesNewMaster: true, HoldfastOnly: true, OnRequest: true,
 		MaxPause: 15 * time.Second, downAfter: 5 * time.Second, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectDemotedMaster},
+	{Name: "failovers", Title: "planned failovers 1 to 30 s apart, checked after each", Strict: true, OnRequest: true,
+		maxInterval: 30 * time.Second, inject: injectPlannedFailover},
+	powerFailure("power", "master"),
+	powerFailure("power-1", "1"),
+	powerFailure("power-all", "all"),
 }
 
 func injectNothing(_ context.Context, inj *injector) error {

@@ -80,7 +80,7 @@ func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (
 	if env.holdfast.lateDemotion {
 		switchover = append(switchover, "--late-demotion")
 	}
-	conf := fmt.Sprintf(holdfastConf, strings.Join(env.endpointSentinels, `", "`), env.sentinelAuth, listen, env.MasterName(), listener, failover)
+	conf := fmt.Sprintf(holdfastConf, strings.Join(env.endpointSentinels, `", "`), env.sentinelKeys, listen, env.MasterName(), listener, failover)
 	p, err := rig.Start(rig.Options{Binary: h.binary, Config: conf + vipSection, Host: host, Log: log})
 	if err != nil {
 		return nil, err

@@ -16,6 +16,7 @@ type injector struct {
 	*Env
 	measurements
 	switchovers   int // see Variant.Switchovers
+	run           int // see Config.Run
 	endpoint      *RunningEndpoint
 	elapsed       func() time.Duration
 	events        []Event
@@ -137,7 +138,7 @@ func checkReplicaOf(ctx context.Context, n, master *redistest.Node) error {
 		return err
 	}
 	masterAddr := net.JoinHostPort(info["master_host"], info["master_port"])
-	if info["role"] != "slave" || info["master_link_status"] != "up" || masterAddr != master.Addr {
+	if info["role"] != "slave" || info["master_link_status"] != "up" || masterAddr != master.AnnouncedAddr() {
 		return fmt.Errorf("%s reports role:%s, master %s, link %s", n.Name, info["role"], masterAddr, info["master_link_status"])
 	}
 	return nil

@@ -3,22 +3,19 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"time"
-
-	"holdfast/internal/testkit/redistest"
 )
 
-// RepeatedRun injects one fault repeatedly, with the same cluster, endpoint and client connections.
-// Before each next fault the clients pause, and their entire histories are compared with the
-// current master's data. This also detects writes that are lost in a later round.
-type RepeatedRun struct {
-	Config                        // Clients, Slowdown and Duration are ignored
-	Interval func() time.Duration // time between faults; extended until the master has a replica in sync
-	// OnReport receives the cumulative report after each round and returns whether to continue.
-	// aborted means that the Sentinels aborted that round's failover.
-	OnReport func(rep *Report, aborted bool) (proceed bool)
-}
+// This file injects one fault many times, to find bugs that affect one failover in a hundred. The
+// cluster, the endpoint and the client connections stay the same. After each round the clients pause,
+// and their entire histories are compared with the master's data, because a later round can lose a write.
+
+const (
+	minInterval = time.Second // between two rounds
+	maxEvents   = 30          // that a report keeps; they cover several rounds
+)
 
 // failoverTimeout is how long a failover may take before it counts as aborted. Sentinel's own
 // failover-timeout is 10 s here.
@@ -28,33 +25,36 @@ const failoverTimeout = 15 * time.Second
 // in full after every round.
 const repeatSlowdown = 10
 
-// Run starts a cluster and an endpoint, and runs until OnReport returns false. An error means that
-// a round produced no report.
-func (r RepeatedRun) Run(ctx context.Context) error {
-	r.Config = r.withDefaults()
-	c, err := redistest.Start(ctx, r.clusterOptions())
-	if err != nil {
-		return err
-	}
-	defer c.Stop()
-	env, endpoint, err := r.setUp(ctx, c)
-	if err != nil {
-		return err
-	}
-	defer env.tearDown()
-	state := r.newRunState(env.clientHost(), endpoint)
+// executeRounds returns the cumulative report after cfg.Failovers completed failovers, or after the
+// first round in which a check fails.
+func (cfg Config) executeRounds(ctx context.Context, env *Env, endpoint *RunningEndpoint, state *runState) (*Report, error) {
 	t := new(timeline)
-	defer func() { r.writeLog(c, t, state.startedAt) }()
+	defer cfg.writeLog(env.Cluster, t, state.startedAt)
 	load := newPausableWorkload(state)
 	load.start()
 	defer load.stopAndWait()
 	if err := load.awaitWarmUp(ctx); err != nil {
-		return err
+		return nil, err
 	}
-	for inj := (&injector{Env: env, endpoint: endpoint, elapsed: state.elapsed}); ; {
-		rep, aborted, err := r.runRound(ctx, inj, load, t)
-		if err != nil || !r.OnReport(rep, aborted) {
-			return err
+	inj := &injector{Env: env, endpoint: endpoint, elapsed: state.elapsed}
+	for done := 0; ; {
+		rep, aborted, err := cfg.runRound(ctx, inj, load, t)
+		if err != nil {
+			return nil, fmt.Errorf("after failover %d: %w", done, err)
+		}
+		if !aborted {
+			done++
+		}
+		cfg.Progress("%d of %d failovers, %d acknowledged writes checked, %d uncertain", done, cfg.Failovers, rep.Acked, rep.Uncertain)
+		rep.Events = rep.Events[max(0, len(rep.Events)-maxEvents):]
+		if len(rep.FailedColumns(cfg.Fault, "")) > 0 { // the release matters only to a fault that rolls back
+			for _, e := range rep.Events {
+				rep.Details = append(rep.Details, fmt.Sprintf("%.3f s: %s", e.At.Seconds(), e.Description))
+			}
+			return rep, nil
+		}
+		if done == cfg.Failovers {
+			return rep, nil
 		}
 	}
 }
@@ -71,12 +71,12 @@ func newPausableWorkload(state *runState) *workload {
 }
 
 // runRound injects the fault, waits until the next one is due, and evaluates the histories.
-func (r RepeatedRun) runRound(ctx context.Context, inj *injector, load *workload, t *timeline) (rep *Report, aborted bool, err error) {
-	next := time.After(r.Interval())
+func (cfg Config) runRound(ctx context.Context, inj *injector, load *workload, t *timeline) (rep *Report, aborted bool, err error) {
+	next := time.After(minInterval + rand.N(cfg.Fault.maxInterval-minInterval))
 	observer := observeRoles(ctx, inj.Nodes, inj.elapsed, 1)
 	injectCtx, cancel := context.WithTimeout(ctx, failoverTimeout)
 	defer cancel()
-	if err = r.Fault.inject(injectCtx, inj); err != nil && injectCtx.Err() != nil {
+	if err = cfg.Fault.inject(injectCtx, inj); err != nil && injectCtx.Err() != nil {
 		inj.recordEvent("the failover did not complete: %v", err)
 		aborted, err = true, nil
 	}
@@ -88,9 +88,12 @@ func (r RepeatedRun) runRound(ctx context.Context, inj *injector, load *workload
 	t.promotions = append(t.promotions, observer.finish()...)
 	t.end = inj.elapsed()
 	inj.recordReplicationState(ctx)
-	t.events = inj.events
+	t.events, t.failovers, t.requests = inj.events, 0, 0
+	for _, s := range inj.Sentinels {
+		t.countFailovers(s.Log())
+	}
 	if err != nil {
-		return nil, aborted, fmt.Errorf("%s: %w", r.Fault.Name, err)
+		return nil, aborted, fmt.Errorf("%s: %w", cfg.Fault.Name, err)
 	}
 	master, err := inj.awaitVerifiedMaster(ctx)
 	if err != nil {
@@ -101,7 +104,7 @@ func (r RepeatedRun) runRound(ctx context.Context, inj *injector, load *workload
 		return nil, aborted, err
 	}
 	defer d.close()
-	rep, err = evaluate(r.Fault, load.clients(), t, d)
+	rep, err = evaluate(cfg.Fault, load.clients(), t, d)
 	return rep, aborted, err
 }
 

@@ -81,14 +81,15 @@ type Column struct {
 }
 
 func never(Fault, string) bool              { return false }
-func ifMasterFails(f Fault, _ string) bool  { return !f.Strict && !f.MinoritySide }
+func ifMasterFails(f Fault, _ string) bool  { return !f.Strict && !f.MinoritySide && !f.Confirmed }
 func ifMinoritySide(f Fault, _ string) bool { return f.MinoritySide }
 func ifVIPMoves(f Fault, _ string) bool     { return f.MovesVIP }
 func ifRolledBack(f Fault, release string) bool {
 	return f.DemotesNewMaster || f.RollsBack && release == "promoted"
 }
 func ifOutcomeUnknown(f Fault, release string) bool {
-	return !f.Strict || f.FreezesEndpoint || ifRolledBack(f, release)
+	// In hundreds of rounds, an overloaded master may once not reply before the promotion.
+	return !f.Strict || f.FreezesEndpoint || f.HasRounds() || ifRolledBack(f, release)
 }
 func ifMasterDiscarded(f Fault, release string) bool {
 	return f.MinoritySide || ifRolledBack(f, release)

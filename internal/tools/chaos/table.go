@@ -21,11 +21,15 @@ type Result struct {
 	totalSeconds float64 // duration of all runs
 }
 
-// OK reports whether every run produced a report without failed columns.
+// OK reports whether every run produced a report without failed columns, and a control lost writes.
 func (r Result) OK() bool {
-	return len(r.Failures) == 0 && !slices.ContainsFunc(r.Reports, func(rep *Report) bool {
+	return len(r.Failures) == 0 && !r.lacksLoss() && !slices.ContainsFunc(r.Reports, func(rep *Report) bool {
 		return len(rep.FailedColumns(r.Fault, r.Release)) != 0
 	})
+}
+
+func (r Result) lacksLoss() bool {
+	return r.Fault.MustLose && !slices.ContainsFunc(r.Reports, func(rep *Report) bool { return rep.LostLag > 0 })
 }
 
 // WriteTable prints one row per fault and setting. A row shows the target, median and worst write
@@ -165,6 +169,9 @@ func (r Result) Details() string {
 		for _, line := range slices.Concat(formatCounts("error", rep.Errors), formatCounts("state lost", rep.StateLost), rep.Details) {
 			fmt.Fprintf(&b, "%s run %d: %s\n", r.Fault.Name, i+1, line)
 		}
+	}
+	if r.lacksLoss() {
+		fmt.Fprintf(&b, "%s: this control must lose writes, and lost none\n", r.Fault.Name)
 	}
 	for _, err := range r.Failures {
 		fmt.Fprintf(&b, "%s: no report: %v\n", r.Fault.Name, err)

@@ -63,6 +63,7 @@ func main() {
 	flag.StringVar(&o.release, "release", "confirmed", "holdfast's failover.release: confirmed, promoted, or both, comma-separated")
 	flag.IntVar(&o.variant.Nodes, "nodes", 0, "number of data nodes: 2 or 3 (default 3)")
 	flag.IntVar(&o.variant.Switchovers, "switchovers", 0, fmt.Sprintf("number of switchovers in one run of the fault switchovers (default %d)", chaos.DefaultSwitchovers))
+	flag.IntVar(&o.variant.Failovers, "failovers", 0, fmt.Sprintf("number of failovers in one run of the fault failovers (default %d, about 80 minutes)", chaos.DefaultFailovers))
 	flag.BoolVar(&o.variant.LateDemotion, "late-demotion", false, "run holdfast switchover with --late-demotion")
 	flag.StringVar(&o.variant.OnCrash, "on-crash", "", "holdfast's failover.on_crash: wait or request (default: depends on the fault)")
 	flag.IntVar(&o.slowdown, "slowdown", 1, "divide the rate of every client by this number")
@@ -155,6 +156,8 @@ func (o options) checkApplies(f chaos.Fault) error {
 	switch {
 	case f.HoldfastOnly && o.endpoint != "holdfast":
 		return fmt.Errorf("%w: fault %q needs -endpoint holdfast", errUsage, f.Name)
+	case (f.MustLose || f.Confirmed) && o.acknowledge != "":
+		return fmt.Errorf("%w: fault %q sets acknowledge itself", errUsage, f.Name)
 	case f.NeedsTwoReplicas && o.variant.Nodes == 2:
 		return fmt.Errorf("%w: fault %q needs three nodes", errUsage, f.Name)
 	}
@@ -171,8 +174,8 @@ func (o options) settings() (all []chaos.Setting, err error) {
 		return nil, fmt.Errorf("%w: -nodes is neither 2 nor 3", errUsage)
 	case !slices.Contains([]string{"", "wait", "request"}, v.OnCrash):
 		return nil, fmt.Errorf("%w: -on-crash %q is neither wait nor request", errUsage, v.OnCrash)
-	case v.Switchovers < 0:
-		return nil, fmt.Errorf("%w: -switchovers is negative", errUsage)
+	case v.Switchovers < 0 || v.Failovers < 0:
+		return nil, fmt.Errorf("%w: -switchovers or -failovers is negative", errUsage)
 	}
 	for mode := range strings.SplitSeq(o.mode, ",") {
 		if !slices.Contains([]string{"", "shared", "dedicated"}, mode) {
@@ -245,16 +248,19 @@ func (o options) runAll(ctx context.Context) (records []chaos.Record, err error)
 }
 
 // runTimeout limits one run. Ten planned failovers take about a minute. Each of -switchovers adds
-// switchoverTimeout.
-const runTimeout, switchoverTimeout = 5 * time.Minute, 20 * time.Second
+// switchoverTimeout, and each of -failovers roundTimeout.
+const runTimeout, switchoverTimeout, roundTimeout = 5 * time.Minute, 20 * time.Second, time.Minute
 
 // runAndRecord performs one run, prints its outcome and returns its record.
 func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
 	if f.Name != "switchovers" {
 		s.Switchovers = 0 // the table would show it
 	}
+	if s.Failovers = cmp.Or(s.Failovers, chaos.DefaultFailovers); !f.HasRounds() {
+		s.Failovers = 0
+	}
 	r := chaos.Record{Setting: s, Fault: f.Name, StartedAt: time.Now()}
-	ctx, cancel := context.WithTimeout(ctx, runTimeout+time.Duration(s.Switchovers)*switchoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, runTimeout+time.Duration(s.Switchovers)*switchoverTimeout+time.Duration(s.Failovers)*roundTimeout)
 	defer cancel()
 	rep, err := o.runOnce(ctx, f, s, run)
 	r.Seconds = time.Since(r.StartedAt).Seconds()
@@ -294,7 +300,10 @@ func (o options) runOnce(ctx context.Context, f chaos.Fault, s chaos.Setting, ru
 		defer file.Close()
 		log = file
 	}
-	return chaos.Run(ctx, chaos.Config{Variant: s.Variant, Slowdown: o.slowdown,
+	progress := func(format string, args ...any) {
+		fmt.Fprintf(os.Stderr, "%s %s%s run %d: %s\n", f.Name, s.Release, modeSuffix(s.Mode), run, fmt.Sprintf(format, args...))
+	}
+	return chaos.Run(ctx, chaos.Config{Variant: s.Variant, Run: run, Progress: progress, Slowdown: o.slowdown,
 		Fault: f, Server: s.Server, Endpoint: o.newEndpoint(s), Clients: o.clients, Duration: o.duration, Log: log})
 }
 
