@@ -130,14 +130,21 @@ func (p poll) announcesOtherMaster() bool {
 }
 
 func TestPlannedFailoverMatchesRealSentinel(t *testing.T) {
-	cluster := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute, FailoverTimeout: time.Minute})
+	cluster := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute, FailoverTimeout: time.Minute, Priorities: []int{100, 1, 100}})
 	subscribers, leader := subscribeReal(t, cluster), dialReal(t, cluster.Sentinels[0])
 	idle := pollWith(leader.do)
+	other := cluster.Nodes[2] // until it follows the new master, the leader stays in reconf_slaves
+	if err := other.Freeze(); err != nil {
+		t.Fatal(err)
+	}
 	if reply := leader.do("SENTINEL", "FAILOVER", "mymaster"); reply.IsError() {
 		t.Fatal(reply)
 	}
 	subscribers[0].readUntil("+promoted-slave")
 	switched := pollWith(leader.do)
+	if err := other.Thaw(); err != nil {
+		t.Fatal(err)
+	}
 	subscribers[0].readUntil("+slave")
 	subscribers[1].readUntil("+switch-master")
 
@@ -149,11 +156,9 @@ func TestPlannedFailoverMatchesRealSentinel(t *testing.T) {
 		compareFields(t, "SENTINELS", model.sentinels.Elems[0], idle.sentinels.Elems[0])
 		w.planFailover()
 		w.awaitStage(Switched)
-		if fieldsOf(switched.master)["failover-state"] == "reconf_slaves" { // it lasts a second, so a slow test can miss it
-			model = pollWith(c.do)
-			compareFields(t, "MASTER after the promotion", model.master, switched.master)
-			w.check(model.announcesOtherMaster() && switched.announcesOtherMaster(), "the leader does not announce the promoted replica")
-		}
+		model = pollWith(c.do)
+		compareFields(t, "MASTER after the promotion", model.master, switched.master)
+		w.check(model.announcesOtherMaster() && switched.announcesOtherMaster(), "the leader does not announce the promoted replica")
 		w.await("the end", w.Settled)
 		for i, role := range []string{"leader", "follower"} {
 			wantEqual(t, "events of the "+role, sequence(w.subscribers[i].events, "+new-epoch"), sequence(subscribers[i].events, "+new-epoch"))
