@@ -263,6 +263,7 @@ func TestYAMLAliasResolvesToAnchor(t *testing.T) {
 
 // Without a limit, a small file with aliases could expand to exhaust memory.
 func TestYAMLAliasExpansionIsBounded(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRace(t)
 	for _, value := range []string{"{peers: [" + strings.Repeat("1.1.1.1,", 10000) + "]}", "{" + strings.Repeat("x: 1, ", 10000) + "}"} {
 		_, err := Parse([]byte("vip:\n- &v "+value+"\n"+strings.Repeat("- *v\n", 10000)), nil)

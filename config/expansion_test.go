@@ -9,6 +9,7 @@ import (
 )
 
 func TestExpansionIsBoundedInBytes(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRace(t)
 	long := strings.Repeat("x", 400_000)
 	many := func(item string) string { return "[" + strings.Repeat(item+",", 20_000) + "]" }
@@ -37,6 +38,7 @@ func TestExpansionIsBoundedInBytes(t *testing.T) {
 }
 
 func TestLargeListSharedByManyListenersLoads(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRace(t)
 	text := "sentinel: {addresses: s}\nx-a: &a ${NET} " + strings.Repeat("2001:db8:1111:2222:3333:4444:5555:6666/128 ", 1000) + "\nlisteners:\n"
 	for i := range 100 {

@@ -17,6 +17,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/pki"
+	"holdfast/internal/testkit/suite"
 )
 
 // keysFixture is a Redis client TLS configuration with Keys.Follow running.
@@ -136,6 +137,7 @@ func TestCAFileIsReloaded(t *testing.T) {
 
 // A stalled read blocks only the reading goroutine, and the error clears when the read completes.
 func TestStalledTLSFileReadKeepsCertificate(t *testing.T) {
+	suite.Slow(t)
 	f := newKeysFixture(t)
 	first, path := f.presentedSerial(), f.File("own.pem")
 	text, err := os.ReadFile(path)

@@ -84,6 +84,7 @@ func TestFullDiskIsReportedWhileItLasts(t *testing.T) {
 
 // The master dies, then everything else. doctor claims only what is still known.
 func TestDeadServersCauseNoFalseStatements(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: time.Minute}).startHoldfast()
 	inst.Nodes[0].Kill()
@@ -104,6 +105,7 @@ func TestDeadServersCauseNoFalseStatements(t *testing.T) {
 }
 
 func TestSentinelThatAnswersIsNotReportedAsStopped(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1, SentinelPassword: "secret"})
 	d.cfg.Sentinel.Password, d.cfg.Sentinel.Addresses = "", append(d.cfg.Sentinel.Addresses, d.Nodes[0].Addr)
@@ -115,6 +117,7 @@ func TestSentinelThatAnswersIsNotReportedAsStopped(t *testing.T) {
 
 // A running holdfast keeps serving without Sentinels, which doctor's own view cannot show.
 func TestUnservedMasterIsAboutANewStartIfHoldfastRuns(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Sentinels: 1})
 	d.Sentinels[0].Kill()

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -73,6 +74,7 @@ func TestACLCommandIsShellQuoted(t *testing.T) {
 
 // Any master name, address or user must reach the command as a single shell argument.
 func TestNamesAreShellQuoted(t *testing.T) {
+	suite.Slow(t)
 	for _, name := range []string{"plain", "a b", "a;echo b", "$(echo a)", "`echo a`", "a>b", "/*", "~", "#a", `a\'b"`, "{a,b}", "=a", "%s"} {
 		for _, user := range []string{"", name} {
 			s := healthySnapshot(name)

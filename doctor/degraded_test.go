@@ -12,12 +12,14 @@ import (
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
 // While holdfast is serving, a certificate expires and is then corrupted, the master reaches
 // maxclients, and Sentinels misbehave.
 func TestCertificateCapacityAndSentinelTroubles(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 4, DownAfter: 30 * time.Second}, "drain: {timeout: 0}")
 	ca, err := pki.New(t.TempDir(), "ca")

@@ -14,6 +14,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // deployment is a real Redis and Sentinel cluster with a holdfast configuration for it.
@@ -132,6 +133,7 @@ func externalIP(t *testing.T) string {
 // TestSentinelMisconfigurationIsReported covers two Sentinels with different quorums, a dead replica, and Sentinels that
 // announce holdfast itself as the master.
 func TestSentinelMisconfigurationIsReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 2})
 	d.Nodes[2].Kill()
@@ -157,6 +159,7 @@ func TestSentinelMisconfigurationIsReported(t *testing.T) {
 
 // Passwords that were changed on only some servers are reported.
 func TestStalePasswordsAreReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", SentinelPassword: "other"})
 	d.do(d.Nodes[1:2], "CONFIG", "SET", "masterauth", "wrong")
@@ -172,6 +175,7 @@ func TestStalePasswordsAreReported(t *testing.T) {
 
 // Nodes that work in their current roles but could not swap them are reported.
 func TestMismatchedNodeSettingsAreReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, Password: "secret", Args: []string{"--appendonly", "yes"}})
 	d.do(d.Nodes[:1], "ACL", "SETUSER", "app", "on", ">word", "+@all", "~*")
@@ -221,6 +225,7 @@ func TestFailedSaveIsReported(t *testing.T) {
 
 // holdfast reaches the Sentinels, but they announce a port on which they cannot reach each other.
 func TestWrongSentinelAnnouncePortIsReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 3})
 	d.do(d.Sentinels, "SENTINEL", "CONFIG", "SET", "announce-port", "1")

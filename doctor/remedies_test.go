@@ -237,6 +237,7 @@ func runRemedyCases(d *deployment, nodePassword string, firstShell int) {
 }
 
 func TestRemediesLastThroughRestart(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	requireRedisCLI(t)
 	runRemedyCases(deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 30 * time.Second}), "", 0)

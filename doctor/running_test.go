@@ -13,6 +13,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -100,6 +101,7 @@ func TestOutageWithoutPromotableReplicaIsExplained(t *testing.T) {
 
 // Servers freeze, restart or change their password while holdfast is serving.
 func TestServerFailuresAreReportedWhileServing(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	inst := deploy(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 20 * time.Second, Password: "secret"}).startHoldfast()
 	if wait := inst.proxy.Stats().Masters[0].MaxWait; wait != 35 {
@@ -157,6 +159,7 @@ func TestClientLimitAndPinnedClientsAreReported(t *testing.T) {
 // Two replicas with different priorities die. One listener serves only replicas, and another needs
 // them to acknowledge writes.
 func TestLossOfAllReplicasIsReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deploy(t, redistest.Options{Replicas: 2, Sentinels: 1})
 	replicaListener := d.cfg.Listeners[0]

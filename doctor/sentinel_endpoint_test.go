@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -73,6 +74,7 @@ listeners:
 }
 
 func TestEndpointInSentinelAddressesIsReported(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	d := deployListeners(t, redistest.Options{Sentinels: 1}, "{}", "{role: sentinel}")
 	inst := d.startHoldfast()

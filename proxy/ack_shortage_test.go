@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -92,6 +93,7 @@ func TestTransactionCountsAsWriteAtExec(t *testing.T) {
 // TestWritesCountAsUnreplicatedIfWaitFails checks that the limit on unreplicated writes still
 // applies when the master does not accept WAIT.
 func TestWritesCountAsUnreplicatedIfWaitFails(t *testing.T) {
+	suite.Slow(t)
 	c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--rename-command", "WAIT", "HIDDEN"}})
 	env := newTestEnv(t, c.Nodes[0].Addr, func(cfg *config.Config) {
 		cfg.Listeners[0].MaxUnreplicated = config.Duration(50 * time.Millisecond)

@@ -44,6 +44,7 @@ var clientReplyContexts = []struct{ before, after string }{
 // TestClientReplyMatchesDirectConnection checks that the client receives exactly the bytes that the
 // server would send, whether the server or holdfast generates the reply.
 func TestClientReplyMatchesDirectConnection(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRepeat(t, suite.Mode) // The test covers both modes itself.
 	for name, override := range map[string]func(*config.Config){
 		"shared":    func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared },

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -181,6 +182,7 @@ func TestTogglingNotificationsDuringFailover(t *testing.T) {
 // TestNotificationsDoNotSplitReplies checks that a notification is never inserted into a streamed
 // reply.
 func TestNotificationsDoNotSplitReplies(t *testing.T) {
+	suite.Slow(t)
 	skipIfShort(t)
 	value := strings.Repeat("v", 24<<20) // more than the socket buffers can take
 	for name, trigger := range map[string]func(env *testEnv, c *client) (fullFrame string){
@@ -274,6 +276,7 @@ func TestTruncatedMessageClosesClient(t *testing.T) {
 }
 
 func TestManyClientsAreNotifiedInBatches(t *testing.T) {
+	suite.Slow(t)
 	env := newTestEnv(t, startRedis(t).Addr)
 	clients := make([]*client, 4*notifyBatchSize-1)
 	for i := range clients {

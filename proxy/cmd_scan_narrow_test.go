@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strconv"
 	"testing"
+
+	"holdfast/internal/testkit/suite"
 )
 
 // scanToEndWith32Bits is scanToEnd for a client that keeps its cursor in an int32.
@@ -23,6 +25,7 @@ func (sc *scanIterator) scanToEndWith32Bits(c *client) {
 }
 
 func TestScanWith32BitCursors(t *testing.T) {
+	suite.Slow(t)
 	for prefix := range scanCommandByPrefix {
 		t.Run(prefix, func(t *testing.T) {
 			env, _, two := newScanEnv(t, 0)

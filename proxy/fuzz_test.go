@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // fuzzReplies contains the bytes that a fuzzed node sends, one random chunk for each command.
@@ -66,6 +67,7 @@ var fuzzLoopSeeds = []struct{ client, server string }{
 // FuzzLoop sends arbitrary bytes from both the client and the server. The proxy must not panic, its
 // counters must account for every command, and the session must close when the client does.
 func FuzzLoop(f *testing.F) {
+	suite.Slow(f)
 	for _, seed := range fuzzLoopSeeds {
 		f.Add([]byte(seed.client), []byte(seed.server), uint64(1))
 	}

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -138,6 +139,7 @@ func TestMigrationKeepsClientState(t *testing.T) {
 
 // Subscribers miss no message during a migration, but may receive duplicates.
 func TestMigrationLosesNoMessages(t *testing.T) {
+	suite.Slow(t)
 	skipIfTLS(t)
 	env := newTestEnv(t, startRedis(t).Addr)
 	publisher := dialTo(t, env.masterAddr())

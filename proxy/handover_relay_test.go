@@ -5,11 +5,14 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"holdfast/internal/testkit/suite"
 )
 
 // The old process keeps terminating TLS and relays the plaintext to its successor. The relay must
 // be transparent: clients can disconnect, be closed, send large commands and read late.
 func TestRelayedClients(t *testing.T) {
+	suite.Slow(t)
 	large := strings.Repeat("x", 8<<20)
 	for name, run := range map[string]func(env *testEnv, c *client){
 		"stays": func(env *testEnv, c *client) {

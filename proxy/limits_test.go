@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 func TestMaxClients(t *testing.T) {
@@ -154,6 +155,7 @@ func TestZeroMaxWaitDoesNotLimitDial(t *testing.T) {
 // A client that sends more than maxInFlight commands before it reads is throttled and loses no
 // reply.
 func TestInFlightLimitThrottlesClient(t *testing.T) {
+	suite.Slow(t)
 	if testing.Short() {
 		t.Skip("takes several seconds")
 	}

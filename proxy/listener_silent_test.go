@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/testkit/suite"
 )
 
 // dialSilent connects like a load balancer that sends its header with the client's first bytes.
@@ -37,6 +38,7 @@ func (c *client) sendLateHeader(header string) {
 }
 
 func TestSilentConnectionOutlastsHeaderTimeout(t *testing.T) {
+	suite.Slow(t)
 	env := newTestEnv(t, startRedis(t).Addr, withAccessRules(t))
 	c := env.dialSilent()
 	env.dialFrom(balancerIP, "PROXY ")

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
@@ -36,6 +37,7 @@ func (env *testEnv) largestBuffers() (in, out int) {
 
 // The test sends a huge value in both directions and samples the buffer sizes during the transfer.
 func TestHugeValuesAreStreamed(t *testing.T) {
+	suite.Slow(t)
 	size := 100 << 20
 	if testing.Short() {
 		size = 20 << 20
@@ -341,6 +343,7 @@ func TestPartialCommandIsNotCopiedOnEachRead(t *testing.T) {
 // Handling a command must not copy the rest of the pipeline, even if the rest has to wait for its
 // reply.
 func TestStalledPipelineIsNotCopiedPerCommand(t *testing.T) {
+	suite.Slow(t)
 	env := newTestEnv(t, startRedis(t).Addr)
 	c := env.dial()
 	c.doExpect(ok, "WATCH", "k")

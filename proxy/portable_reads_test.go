@@ -7,6 +7,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // newUnreplicatedStateEnv returns a client that reads from a replica, and one of the master. The
@@ -61,6 +62,7 @@ func TestScriptsReadUnreplicatedStateOnMaster(t *testing.T) {
 }
 
 func TestFunctionsReadUnreplicatedStateOnMaster(t *testing.T) {
+	suite.Slow(t)
 	env, a, direct := newUnreplicatedStateEnv(t)
 	load := func(c *client, body string) {
 		c.doExpect(bulk("lib"), "FUNCTION", "LOAD", "REPLACE",

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"holdfast/config"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
@@ -171,6 +172,7 @@ func TestRedisCLI(t *testing.T) {
 }
 
 func TestRedisBenchmark(t *testing.T) {
+	suite.Slow(t)
 	env := newTestEnv(t, startRedis(t).Addr, func(cfg *config.Config) { cfg.Limits.Loops = 2 })
 	n := "20000"
 	if testing.Short() {

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -71,6 +72,7 @@ func (env replicaEnv) killMasterAndWait() {
 }
 
 func TestUserChangeAppliesToNextReplicaRead(t *testing.T) {
+	suite.Slow(t)
 	changes := [][]string{
 		{"ACL SETUSER app resetkeys ~pub:*"},
 		{"PING", "acl setuser app -get", "PING"},
@@ -107,6 +109,7 @@ func TestUserChangeAppliesToNextReplicaRead(t *testing.T) {
 // TestUnseenUserChangeAppliesToNextReplicaRead covers changes through holdfast that this process does
 // not parse.
 func TestUnseenUserChangeAppliesToNextReplicaRead(t *testing.T) {
+	suite.Slow(t)
 	skipIfTLS(t)
 	for _, kind := range []string{"session", "eventual"} {
 		for _, way := range []string{"tunnel", "during a reload", "after a reload"} {
@@ -133,6 +136,7 @@ func TestUnseenUserChangeAppliesToNextReplicaRead(t *testing.T) {
 }
 
 func TestDirectUserChangeAppliesToReplicaReads(t *testing.T) {
+	suite.Slow(t)
 	for name, login := range ownLogins {
 		t.Run(name, func(t *testing.T) {
 			env := newAccessEnv(t, "eventual", login)

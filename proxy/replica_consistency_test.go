@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -54,6 +55,7 @@ func keepWriting(t *testing.T, write func()) {
 // TestReadSeesWritesOfOtherConnections writes in every way that changes k, while the replica gets
 // nothing.
 func TestReadSeesWritesOfOtherConnections(t *testing.T) {
+	suite.Slow(t)
 	large := strings.Repeat("x", 200<<10)
 	for name, tc := range map[string]struct {
 		commands [][]string
@@ -121,6 +123,7 @@ func TestKeylessReadsSeeEveryWrite(t *testing.T) {
 
 // TestRenewedKeyDoesNotVanish renews a key that expires on the replica.
 func TestRenewedKeyDoesNotVanish(t *testing.T) {
+	suite.Slow(t)
 	env, c, relay := newLaggingReplicaEnv(t)
 	writer, reader := env.dial(), env.dial()
 	writer.doExpect(ok, "SET", "lease", "me", "PX", "1500")
@@ -209,6 +212,7 @@ func TestReplicaAnswersWhileOtherKeysAreWritten(t *testing.T) {
 // TestConnectionKeepsWhatItSawOfDirectWrites checks that a connection does not go back in time,
 // although holdfast has not seen the writes.
 func TestConnectionKeepsWhatItSawOfDirectWrites(t *testing.T) {
+	suite.Slow(t)
 	for name, observe := range map[string][]string{
 		"read":        {"GET k", "INFO cpu"}, // the second command takes the pipeline to the master
 		"other key":   {"LLEN jobs", "CLIENT GETNAME"},

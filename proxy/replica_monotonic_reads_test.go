@@ -14,6 +14,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // monotonicClient reads and increments counters, and detects reads that return less than it has
@@ -159,6 +160,7 @@ func TestReadsNeverGoBackInTime(t *testing.T) {
 // TestMonotonicClientsDetectFalseReplicaOffset checks that the test clients see stale reads when a
 // lagging replica reports a false offset.
 func TestMonotonicClientsDetectFalseReplicaOffset(t *testing.T) {
+	suite.Slow(t)
 	if tlsEverywhere {
 		t.Skip("the relay cannot rewrite TLS traffic")
 	}

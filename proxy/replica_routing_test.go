@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/internal/replication"
 	"holdfast/sentinel"
 )
@@ -326,6 +327,7 @@ func TestReadOnlyFunctionsGoToReplicas(t *testing.T) {
 // TestSlowReplicaReadDoesNotDelayOthers checks that a slow read on a replica delays no other
 // client, and that its sender still gets the reply.
 func TestSlowReplicaReadDoesNotDelayOthers(t *testing.T) {
+	suite.Slow(t)
 	c := redistest.New(t, redistest.Options{Replicas: 1})
 	env := newReplicaReadsEnv(t, c)
 	a, b := env.writeAndAwaitReplicaRead("a", "1"), env.writeAndAwaitReplicaRead("b", "1")

@@ -10,11 +10,13 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // Writes that overrun the backlog between two probes, and a partial resynchronization, are no gap.
 // A full one is, even if the next writes overrun the new backlog too.
 func TestOnlyFullResyncClosesReplicaSubscriber(t *testing.T) {
+	suite.Slow(t)
 	c := redistest.New(t, redistest.Options{Replicas: 1, Args: []string{"--repl-backlog-size", "16kb", "--repl-diskless-sync-delay", "0"}})
 	env, master, replica := newReplicaRoleEnv(t, c), c.Nodes[0], c.Nodes[1]
 	large := strings.Repeat("x", 200<<10)

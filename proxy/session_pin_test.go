@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/sys"
 )
@@ -136,6 +137,7 @@ var pinCases = map[string]pinCase{
 // TestPinReasons checks that each pin is counted under its reason, and that the session returns to
 // a shared upstream when the reason no longer applies.
 func TestPinReasons(t *testing.T) {
+	suite.Slow(t)
 	skipUnlessShared(t)
 	node := startRedis(t, "--enable-debug-command", "yes")
 	for name, tc := range pinCases {

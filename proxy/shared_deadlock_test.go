@@ -5,12 +5,14 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
 // TestHugePipelineDoesNotDeadlock covers a client that sends everything before it reads. Redis
 // accepts a pipeline of any length and buffers the replies, so such a client must not hang.
 func TestHugePipelineDoesNotDeadlock(t *testing.T) {
+	suite.Slow(t)
 	skipIfShort(t)
 	if tlsEverywhere {
 		t.Skip("Redis 7 closes a TLS connection that stays unread for long (SSL_write: bad length)")

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
@@ -72,6 +73,7 @@ func TestReplyDesyncIsDetected(t *testing.T) {
 // TestValueResemblingHelloReplyIsForwarded stores a value that looks like the reply to holdfast's
 // reply-order check. Reading it must return the value and close no upstream.
 func TestValueResemblingHelloReplyIsForwarded(t *testing.T) {
+	suite.Slow(t)
 	skipUnlessShared(t)
 	env := newTestEnv(t, startRedis(t).Addr)
 	readers := env.dialMany(6)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -54,6 +55,7 @@ func (c *client) readIdenticalReplies(n int, frame string) bool {
 // TestTotalUnreadOutputIsBounded checks the limit on all unread output, with and without other
 // clients waiting behind the slow ones. Clients that are not closed lose no replies.
 func TestTotalUnreadOutputIsBounded(t *testing.T) {
+	suite.Slow(t)
 	for _, interleave := range []bool{false, true} {
 		t.Run(fmt.Sprint("interleave=", interleave), func(t *testing.T) {
 			const maxBytes = 8704 << 10 // more than any single client requests
@@ -99,6 +101,7 @@ func TestTotalUnreadOutputIsBounded(t *testing.T) {
 // TestSlowClientsAreThrottledInsteadOfClosed checks that back pressure reaches Redis where that
 // delays no other client, and that every client eventually gets its replies.
 func TestSlowClientsAreThrottledInsteadOfClosed(t *testing.T) {
+	suite.Slow(t)
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr, func(cfg *config.Config) {
 		cfg.Limits.ClientBuffer, cfg.Hold.MaxBytes = 1<<20, 64<<10 // the total limit is then that of one client

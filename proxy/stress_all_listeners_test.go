@@ -15,6 +15,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // withAllListenerKinds adds a listener for each way of handling commands and replies.
@@ -92,6 +93,7 @@ func runMisbehavingClient(t *testing.T, c *conn) {
 // moment. Meanwhile nodes freeze, close connections and change roles, and clients are handed over.
 // Nothing may panic, every session must close, and the counters must stay consistent throughout.
 func TestMisbehavingClientsOnAllListeners(t *testing.T) {
+	suite.Slow(t)
 	skipIfShort(t)
 	duration, err := time.ParseDuration(cmp.Or(os.Getenv("HOLDFAST_TEST_STRESS"), "3s"))
 	must(t, err)

@@ -20,6 +20,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy/command"
 )
 
@@ -115,6 +116,7 @@ func TestClientCertificates(t *testing.T) {
 // TestCertificateIsRenewed checks that a new certificate is used without a restart, and that an
 // invalid one is ignored.
 func TestCertificateIsRenewed(t *testing.T) {
+	suite.Slow(t)
 	skipIfShort(t)
 	ca, err := pki.New(t.TempDir(), "ca")
 	if err == nil {

@@ -24,6 +24,7 @@ import (
 // TestTransparency sends the same bytes, split at random, directly to one Redis server and through
 // the proxy to another. The replies must be identical.
 func TestTransparency(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRepeat(t, suite.Server) // it expects a reply to every login; internal/tools/compare covers newer servers
 	pair := serverPair{t: t, direct: startRedis(t), proxied: startRedis(t)}
 	env := newTestEnv(t, pair.proxied.Addr)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // testServer is a real server, along with how its version handles malformed requests.
@@ -127,6 +128,7 @@ func TestUnauthenticatedRequestMatchesRedis(t *testing.T) {
 
 // For randomly corrupted requests, the scanner finds the same requests and errors as Redis.
 func TestCorruptedRequestMatchesRedis(t *testing.T) {
+	suite.Slow(t)
 	forEachServer(t, redistest.Options{}, func(t *testing.T, s testServer) {
 		valid := []string{
 			"*1\r\n$4\r\nPING\r\n", "*2\r\n$4\r\nECHO\r\n$3\r\nabc\r\n", "PING\r\n", "*0\r\n", "\r\n",

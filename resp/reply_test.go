@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"holdfast/internal/testkit/suite"
 )
 
 // scanReplies feeds the pieces to one Reply and checks its invariants after each call.
@@ -194,6 +196,7 @@ func TestReplyRejectsMalformedInput(t *testing.T) {
 // A line longer than maxReplyLine is an error, even across many reads. A line of exactly that
 // length is accepted.
 func TestReplyRejectsOverlongLine(t *testing.T) {
+	suite.Slow(t)
 	if testing.Short() {
 		t.Skip("scans several gigabytes")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // After a planned failover, holdfast demotes the old master as soon as all Sentinels agree, and
@@ -97,6 +98,7 @@ func (f *testGroup) checkNotDemoted(ctx context.Context, n *redistest.Node) {
 // After a failover, the Sentinel and the old master are rebuilt from configuration files that name
 // the old master, which is now empty. The node with the only copy of the data must not be demoted.
 func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
+	suite.Slow(t)
 	withAndWithoutDemotion(t, func(ctx context.Context, c *redistest.Cluster, f *testGroup, old, replica *redistest.Node, _ bool) {
 		info, err := old.Info(ctx, "server")
 		if err != nil {
@@ -136,6 +138,7 @@ func TestDemotionSparesOnlyCopyOfData(t *testing.T) {
 // The old master is dead, and another application's Redis server has taken its address. That server
 // must not be demoted.
 func TestDemotionSparesUnrelatedNodeAtOldAddress(t *testing.T) {
+	suite.Slow(t)
 	withAndWithoutDemotion(t, func(ctx context.Context, _ *redistest.Cluster, f *testGroup, old, replica *redistest.Node, demote bool) {
 		old.Kill()
 		f.awaitServing(replica.Addr)

@@ -16,6 +16,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // testTimeout bounds every wait in these tests.
@@ -204,6 +205,7 @@ func awaitDemotion(ctx context.Context, t *testing.T, old *redistest.Node) {
 // A planned failover fences the old master before the promotion. Only the new master is served
 // afterwards, although the old one reports role:master for ten more seconds.
 func TestPlannedFailoverFencesBeforePromotion(t *testing.T) {
+	suite.Slow(t)
 	for _, release := range []config.Release{config.Promoted, config.Confirmed} {
 		t.Run(string(release), func(t *testing.T) {
 			ctx, c, f, old, before := startCluster(t, redistest.Options{Password: "secret", SentinelPassword: "quiet"},
@@ -288,6 +290,7 @@ func TestSentinelsKilled(t *testing.T) {
 // promoted, holdfast first serves the promoted node, and then returns to the old master that the
 // other Sentinels still report.
 func TestOldMasterIsServedAgainIfLeaderDiesAfterPromotion(t *testing.T) {
+	suite.Slow(t)
 	ctx, c, f, old, before := startCluster(t, redistest.Options{FailoverTimeout: time.Minute},
 		func(_ *config.Sentinel, fo *config.Failover) { fo.Release = config.Promoted })
 	if _, err := c.Sentinels[0].Do(ctx, "SENTINEL", "SIMULATE-FAILURE", "crash-after-promotion"); err != nil {

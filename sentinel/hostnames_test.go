@@ -19,6 +19,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // mockNetwork is a fake DNS resolver and dialer for scripted servers. The servers listen on
@@ -267,6 +268,7 @@ func TestDNSRetriesAreRateLimited(t *testing.T) {
 }
 
 func TestSentinelWithSeveralAddressesCountsOnce(t *testing.T) {
+	suite.Slow(t)
 	for _, c := range []struct {
 		name       string
 		configured []string // host names configured for the second and third Sentinels

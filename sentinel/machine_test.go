@@ -58,6 +58,7 @@ func TestFencedViewHasEarliestPromotionTime(t *testing.T) {
 
 // TestMachineProperties runs the checks of FuzzMachine on many random inputs.
 func TestMachineProperties(t *testing.T) {
+	suite.Slow(t)
 	suite.NoRace(t)
 	runs := uint64(3000)
 	if testing.Short() {

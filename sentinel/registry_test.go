@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // watchThroughFirst starts three real Sentinels and a Group that is configured with only the first.
@@ -60,6 +61,7 @@ func TestSentinelThatMovesIsDroppedAtItsOldAddress(t *testing.T) {
 // The others list a removed Sentinel until they are reset. Until then it counts toward their
 // majority.
 func TestRemovedSentinelIsDroppedOnceNobodyListsIt(t *testing.T) {
+	suite.Slow(t)
 	c, f := watchThroughFirst(t)
 	removed := c.Sentinels[2]
 	removed.Kill()

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/testkit/suite"
 )
 
 const nodeC = "10.0.0.3:6379"
@@ -123,6 +124,7 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 // A successful probe of the next replica must not verify the previous one. The proxy would conclude
 // that the previous replica closed a connection on purpose.
 func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
+	suite.Slow(t)
 	var s *ReplicaSelector
 	probe := func(_ context.Context, addr string) probeResult {
 		if addr == s.View().Master {

@@ -8,11 +8,13 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // A View lists its master's replicas, with the link state and lag that the master reported within
 // the last second. Changes to them do not create a new View.
 func TestViewListsReplicasWithLinkStateAndLag(t *testing.T) {
+	suite.Slow(t)
 	ctx, c, f, master, v := startCluster(t, redistest.Options{}, nil)
 	frozen := c.Nodes[1]
 	replica := func(addr string) Replica {

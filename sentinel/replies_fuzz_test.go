@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/internal/testkit/replyfuzz"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -17,6 +18,7 @@ import (
 // FuzzDamagedReplies runs each procedure against servers that send wrong replies, and has doctor read
 // what was learned from them. Nothing may panic or hang.
 func FuzzDamagedReplies(f *testing.F) {
+	suite.Slow(f)
 	switchover := func(o sentinel.Switchover) procedure {
 		o.Master, o.Timeout, o.Say, o.Drain = "mymaster", 3*time.Second, func(string) {}, func(context.Context) error { return nil }
 		return func(t *testing.T, g *sentinel.Group, _ *replyfuzz.Cluster) { t.Log(g.Switchover(t.Context(), o)) }

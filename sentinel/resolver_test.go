@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast/internal/testkit/suite"
 	"holdfast/node"
 )
 
@@ -147,6 +148,7 @@ func TestResolverToleratesSlowDNS(t *testing.T) {
 }
 
 func TestResolverCacheIsBounded(t *testing.T) {
+	suite.Slow(t)
 	resolver := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
 	if _, err := resolver.resolveMaster(t.Context(), "master", "1"); err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // mockCluster is a scripted master and scripted Sentinels that know each other.
@@ -470,6 +471,7 @@ func TestAddressMapAppliesToMastersAndSentinels(t *testing.T) {
 // Writers wait until Sentinel events are processed, so a Sentinel that floods events is
 // unsubscribed from and only polled.
 func TestEventFloodEndsSubscription(t *testing.T) {
+	suite.Slow(t)
 	s := newMockCluster(t, 2)
 	conf, fo := fastConfig(s, 2)
 	f := startGroup(t, conf, fo, config.Login{}, nil)

@@ -67,6 +67,7 @@ func (env *certEnv) awaitPage(path string, parts ...string) {
 }
 
 func TestVerifyCAServesAndReportsExpiry(t *testing.T) {
+	suite.Slow(t)
 	c := startCommonNameCluster(t)
 	keys := fmt.Sprintf("verify: ca, ca_file: %q", c.ca.File("ca.pem"))
 	env := c.start(t, time.Minute, keys, keys)

@@ -147,6 +147,7 @@ func (env *certEnv) reload() {
 }
 
 func TestCertificateDoesNotAuthenticateClients(t *testing.T) {
+	suite.Slow(t)
 	o := certLoginOptions(t)
 	o.Password, o.Replicas = "default-password", 1
 	env := startCertEnv(t, o, "mode: shared", "mode: dedicated", "reads: replicas, consistency: eventual", "role: replica",
@@ -260,6 +261,7 @@ func TestNoClientIsServedIfCertificateLoginCannotBeReset(t *testing.T) {
 // Most nodes only verify the certificate and derive no user from it. They must be usable even if
 // RESET, HELLO or AUTH is disabled.
 func TestCertificateWithoutAUserNeedsNoReset(t *testing.T) {
+	suite.Slow(t)
 	for _, password := range []string{"", "default-password"} {
 		for _, missing := range []string{"RESET", "RESET HELLO", "RESET HELLO AUTH"} {
 			if password != "" && strings.Contains(missing, "AUTH") {

@@ -9,6 +9,7 @@ import (
 	"holdfast/health"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/suite"
 )
 
 // In these tests down-after-milliseconds exceeds all timeouts, so only a request ends an outage.
@@ -116,6 +117,7 @@ func TestMasterThatRestartsEmptyIsReplaced(t *testing.T) {
 
 // Once the replicas have copied the empty master, holding commands saves nothing.
 func TestMasterThatRestartsEmptyIsServedOnceTheDataIsLost(t *testing.T) {
+	suite.Slow(t)
 	env := startEnvWithNodeArgs(t, onCrashRequest)
 	c := env.dial(t)
 	env.writeReplicated(c, "1", "2")

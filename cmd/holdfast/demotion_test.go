@@ -9,11 +9,13 @@ import (
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // An old master that holdfast has demoted restarts as a replica. The write fence of a switchover
 // (min-replicas-to-write) must not be saved with the demotion.
 func TestDemotedMasterRestartsAsReplica(t *testing.T) {
+	suite.Slow(t)
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

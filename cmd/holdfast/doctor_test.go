@@ -10,11 +10,13 @@ import (
 
 	"holdfast/doctor"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // A setting that would make the next failover fail is reported in advance by the running process,
 // by doctor and by a dry run. Sentinel confirms that the failover would fail.
 func TestDoctorPredictsFailedFailover(t *testing.T) {
+	suite.Slow(t)
 	env := startSwitchoverEnv(t, "")
 	for _, n := range env.Nodes {
 		if _, err := n.Do(t.Context(), "CONFIG", "SET", "replica-priority", "0", "appendonly", "yes"); err != nil {

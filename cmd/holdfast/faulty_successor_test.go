@@ -14,6 +14,7 @@ import (
 	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/handover"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // successorSteps are the steps at which a faulty successor can exit or hang. At "go" it has
@@ -83,6 +84,7 @@ func (p *process) setFault(t *testing.T, fault string) {
 // If a successor fails at any step before it serves, the old process and its clients are
 // unaffected.
 func TestFaultySuccessorDoesNotAffectClients(t *testing.T) {
+	suite.Slow(t)
 	for mode, reason := range map[string]string{"ends": "the new process exited", "hangs": "timed out waiting for the new process"} {
 		t.Run(mode, func(t *testing.T) {
 			servers := startCluster(t, redistest.Options{})

@@ -14,6 +14,7 @@ import (
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 const maxClientsReply = "-ERR max number of clients reached\r\n"
@@ -145,6 +146,7 @@ func (env *fileLimitEnv) awaitTrouble(id string) {
 }
 
 func TestFileLimitCapsIdleClients(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	env := startWithFileLimit(t, 1024, "shared")
 	clients := env.connectUntilRefused("shared")
@@ -294,6 +296,7 @@ func TestFileLimitIsNotExhaustedByUnfinishedHandshakes(t *testing.T) {
 }
 
 func TestFileLimitIsRespectedDuringReload(t *testing.T) {
+	suite.Slow(t)
 	t.Parallel()
 	for _, kind := range []string{"dedicated", "tls"} {
 		t.Run(kind, func(t *testing.T) {

@@ -24,6 +24,7 @@ import (
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 	"holdfast/sentinel"
 )
 
@@ -197,6 +198,7 @@ listeners: [{address: 127.0.0.1:0, master: mymaster}]`, strings.Join(addresses, 
 
 // All servers are announced as localhost, which is the only name in their certificate.
 func TestTLSVerifiesAnnouncedHostNames(t *testing.T) {
+	suite.Slow(t)
 	if testing.Short() {
 		t.Skip("starts processes")
 	}

@@ -9,10 +9,12 @@ import (
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // A master lists a replica as online while it still loads its full copy.
 func TestLoadingReplicaDoesNotCountAsLinked(t *testing.T) {
+	suite.Slow(t)
 	for _, diskless := range []string{"yes", "no"} {
 		t.Run("repl-diskless-sync "+diskless, func(t *testing.T) {
 			t.Parallel()

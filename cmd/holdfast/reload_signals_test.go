@@ -71,6 +71,7 @@ func TestSIGTERMCancelsReload(t *testing.T) {
 // SIGTERM causes a clean shutdown at any stage of a reload, even just after a second SIGHUP: an
 // open transaction can finish, and the exit code is 0.
 func TestSIGTERMDrainsAtAnyStageOfReload(t *testing.T) {
+	suite.Slow(t)
 	c := startCluster(t, redistest.Options{})
 	for _, stage := range []struct {
 		message string
@@ -216,6 +217,7 @@ func TestSIGTERMToAllProcessesCountsOnce(t *testing.T) {
 // A successor that stalls during a client's handover and wakes up later must not serve that client,
 // because the predecessor has resumed it.
 func TestClientIsServedByOnlyOneProcess(t *testing.T) {
+	suite.Slow(t)
 	p := startProcess(t, startCluster(t, redistest.Options{}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	c := p.dial(t)

@@ -16,6 +16,7 @@ import (
 	"holdfast/health"
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // editConfig changes the configuration file.
@@ -287,6 +288,7 @@ func TestReloadCommandReportsLaterAttempt(t *testing.T) {
 
 // If the successor cannot serve, the old process and its clients are unaffected.
 func TestReloadWithInvalidConfigKeepsOldProcess(t *testing.T) {
+	suite.Slow(t)
 	p := newProcess(t, startCluster(t, redistest.Options{Password: "secret"}), "redis: {password: secret}\n")
 	p.editConfig(t, func(text string) string {
 		return strings.Replace(text, "listeners: [{", "listeners: [{trust: true, ", 1)

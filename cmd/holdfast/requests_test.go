@@ -14,6 +14,7 @@ import (
 	"holdfast/config"
 	"holdfast/health"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 	"holdfast/proxy"
 )
 
@@ -151,6 +152,7 @@ func TestProbeCommandsRecognizeReleases(t *testing.T) {
 }
 
 func TestLargeResponsesAreComplete(t *testing.T) {
+	suite.Slow(t)
 	const count = 1100
 	name := strings.Repeat("n", 16000)
 	list, err := json.Marshal(slices.Repeat([]proxy.ClientStats{{Name: name}}, count))

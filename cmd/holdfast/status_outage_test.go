@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/internal/testkit/redistest"
+	"holdfast/internal/testkit/suite"
 )
 
 // awaitOutputs waits until the text status, the page, /status and /metrics together match every
@@ -35,6 +36,7 @@ func (p *process) awaitOutputs(t *testing.T, present, absent []string) {
 }
 
 func TestStatusShowsStaleObservationsAsUnknown(t *testing.T) {
+	suite.Slow(t)
 	fromMaster := []string{`  linked  `, `replica, linked`, `B behind`, `"link_up": true`, `"attached_replicas": 1`, `"proven": true`,
 		`^holdfast_replica_linked.* 1$`, `^holdfast_replica_lag_bytes`, `^holdfast_master_attached_replicas`, `^holdfast_master_proven.* 1$`}
 	fromSentinel := []string{`1 of 1 reachable`, `"flags": "slave"`, `"role": "slave"`, `ago +mymaster \S+ in epoch`, `"dim">mymaster \S+ in epoch`,

@@ -14,6 +14,7 @@ import (
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 // fullCopies returns the number of full copies that all nodes have sent.
@@ -137,6 +138,7 @@ func TestSwitchoverMakesNoFullCopy(t *testing.T) {
 
 // Without the rights for a demotion, or with the flag, the old master is left to Sentinel.
 func TestLateDemotionIsReportedWithItsCopies(t *testing.T) {
+	suite.Slow(t)
 	for reason, denied := range map[string]string{"(--late-demotion)": "", "'replicaof' command": "-replicaof", "'client|kill' command": "-client|kill"} {
 		t.Run(reason, func(t *testing.T) {
 			user := []string{"--user", "holdfast", "on", ">secret", "~*", "&*", "+@all", cmp.Or(denied, "+ping")}
@@ -178,6 +180,7 @@ func TestDemotionIsUndoneIfNoMasterIsAnnounced(t *testing.T) {
 // A holdfast that stops no longer polls the Sentinels, and must not conclude that they announce
 // nothing.
 func TestDemotionIsCompletedIfHoldfastStops(t *testing.T) {
+	suite.Slow(t)
 	env := startEnvWithNodeArgs(t, "")
 	out, done := newLogBuffer(), make(chan int, 1)
 	go func() { done <- run(t.Context(), []string{"switchover", "-a", env.health}, out, out) }()
@@ -201,6 +204,7 @@ func TestWritableOldMasterIsNotDemotedEarly(t *testing.T) {
 
 // The only Sentinel dies after it has announced the new master, but before its failover has ended.
 func TestDemotionIsNotUndoneAfterAnnouncement(t *testing.T) {
+	suite.Slow(t)
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -219,6 +223,7 @@ func TestDemotionIsNotUndoneAfterAnnouncement(t *testing.T) {
 
 // Once the old master is demoted, the timeout no longer decides the result.
 func TestSwitchoverSucceedsIfFailoverOutlastsTimeout(t *testing.T) {
+	suite.Slow(t)
 	const timeout = 5 * time.Second
 	env := startEnvWithNodeArgs(t, longFence)
 	for _, sentinel := range env.Sentinels {

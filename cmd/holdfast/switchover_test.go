@@ -13,6 +13,7 @@ import (
 	"holdfast/health"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/suite"
 )
 
 // switchoverEnv is a cluster, a holdfast in front of it, and the initial master.
@@ -138,6 +139,7 @@ func (w *listWriter) wantNoWritesLost(t *testing.T, n *redistest.Node, exactly b
 // No acknowledged write is lost, whether it went through holdfast or, with --fence-writers,
 // directly to the master. Clients of holdfast see no errors.
 func TestSwitchoverLosesNoAcknowledgedWrite(t *testing.T) {
+	suite.Slow(t)
 	for _, flags := range []string{"", "--fence-writers", "--late-demotion", "--late-demotion --fence-writers"} {
 		t.Run("flags="+flags, func(t *testing.T) {
 			fence, refusals := strings.Contains(flags, "fence"), []string{"-NOREPLICAS"}
@@ -271,6 +273,7 @@ func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
 
 // The fence is removed if the switchover command is cancelled or holdfast receives SIGTERM.
 func TestInterruptedSwitchoverRemovesFence(t *testing.T) {
+	suite.Slow(t)
 	for _, sigterm := range []bool{false, true} {
 		t.Run(fmt.Sprintf("term=%v", sigterm), func(t *testing.T) {
 			env := startSwitchoverEnv(t, "drain: {timeout: 100ms}\n")
@@ -321,6 +324,7 @@ func TestSwitchoverKeepsFenceOfAnotherSwitchover(t *testing.T) {
 
 // A reload is refused during a switchover, because the successor would not know about the fence.
 func TestReloadIsRefusedDuringASwitchover(t *testing.T) {
+	suite.Slow(t)
 	env := startSwitchoverEnv(t, "")
 	env.startBlockedClient()
 	out, done, abortsAt := newLogBuffer(), make(chan int, 1), time.Now().Add(2*time.Second)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/suite"
 )
 
 // exchange sends inline commands together, and compares their replies with want.
@@ -52,6 +53,7 @@ func takeAndReleaseLock(c *respclient.Conn, key string) error {
 // Eight clients take and release locks, and one keeps its WATCH, for which the switchover waits in vain.
 // A loaded machine can stall the others for as long, so the simulator tests that they finish.
 func TestSwitchoverWaitsForTransactionsAndReportsAbortedOnes(t *testing.T) {
+	suite.Slow(t)
 	env := startSwitchoverEnv(t, "")
 	idle := env.dial(t).Conn
 	if err := exchange(idle, "WATCH k\r\n", "+OK\r\n"); err != nil {

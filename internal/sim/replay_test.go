@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"holdfast/internal/sim/simnet"
+	"holdfast/internal/testkit/suite"
 )
 
 var forceReplay = flag.Bool("force-replay", false, "run the tests of exact replay without the edited runtime, where they fail")
@@ -208,6 +209,7 @@ func TestRealTimeDoesNotReorderGoroutines(t *testing.T) {
 
 // Each seed runs here after other seeds, and as the first seed of another process.
 func TestSeedsReplayExactly(t *testing.T) {
+	suite.Slow(t)
 	requireReplayable(t)
 	for seed := uint64(1); seed <= 6; seed++ {
 		var here, there strings.Builder

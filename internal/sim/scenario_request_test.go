@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/testkit/suite"
 )
 
 // withRequests sets on_crash: request, and Sentinel's default down-after-milliseconds.
@@ -123,6 +124,7 @@ func TestRequestReplacesDemotedMaster(t *testing.T) {
 // Another holdfast, or the next process, takes over. If the failover fails, the Sentinels may be the
 // next to act.
 func TestHoldfastDiesAtEachStepOfRequest(t *testing.T) {
+	suite.Slow(t)
 	for name, c := range map[string]struct {
 		holdfasts  int
 		lag        bool

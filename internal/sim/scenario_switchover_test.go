@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/testkit/suite"
 )
 
 // withProcedures gives the scenario three nodes, three Sentinels with the periods of real ones, and
@@ -150,6 +151,7 @@ func TestFailedSwitchoverUndoesDemotion(t *testing.T) {
 }
 
 func TestHoldfastDiesAtEachStepOfSwitchover(t *testing.T) {
+	suite.Slow(t)
 	run := func(name string, failure func(*scenario, *sentinelmodel.Failover), options ...option) {
 		t.Run(name, func(t *testing.T) {
 			atEachStep(t, func(s *scenario, kill func(time.Duration)) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/testkit/suite"
 )
 
 // switchOverAndSettle runs a switchover that must succeed, and waits until the next one can begin.
@@ -46,6 +47,7 @@ func TestEverySwitchoverDemotesInTime(t *testing.T) {
 // Two clients take turns so that one always has a transaction open, as on a busy lock. A third keeps
 // its WATCH, which does not stop the switchover.
 func TestSwitchoverLetsWatchTransactionsFinish(t *testing.T) {
+	suite.Slow(t)
 	runInBothModes(t, func(s *scenario) {
 		busy, idle := s.dialMany(2), s.dial()
 		commit := func(c *scriptedConn, want string) {

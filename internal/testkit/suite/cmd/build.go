@@ -47,6 +47,10 @@ func (b *builder) newJob(p pkg, test string, v variant) job {
 
 // buildAndList builds the test binaries that a plan needs, and returns the first run of each test.
 func (b *builder) buildAndList(ctx context.Context, listed []pkg, testPlan plan, out *progress) ([]job, error) {
+	if os.Getenv("GOGC") == "" {
+		os.Setenv("GOGC", "300") // speeds up the compiler; the tests must not inherit it
+		defer os.Unsetenv("GOGC")
+	}
 	var packages []pkg
 	var binaries []job
 	for _, p := range listed {
