@@ -50,7 +50,7 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 		return 0
 	}
 	for s := range l.sessionsOf(backend) {
-		if s.listener.shared && s.upstream.isExclusive() && (victim == nil || cost(s) <= cost(victim)) {
+		if s.listener.shared && s.upstream.isExclusive() && !l.expectsReply(s) && (victim == nil || cost(s) <= cost(victim)) {
 			victim = s // ties go to the highest descriptor, which is usually the newest client
 		}
 	}
@@ -63,6 +63,16 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 		l.leaveUpstream(victim)
 	}
 	return true
+}
+
+// expectsReply reports whether the session will probably get a reply soon. Without its upstream, a
+// write would get -UNCERTAIN instead.
+func (l *loop) expectsReply(s *session) bool {
+	limit := l.proxy.nodeTimeout
+	if s.mayBeBlocked() || s.midReply() {
+		limit = blockedThreshold
+	}
+	return s.pending.CurrentFullySent() && l.now.Sub(s.lastSend.at) < limit
 }
 
 // hasReservedSlot reports whether a freed slot is currently reserved for a shared upstream.

@@ -77,3 +77,16 @@ func TestFullMasterDoesNotRestartWait(t *testing.T) {
 		s.require(held == 2, "%d holds are counted, want one for each client", held)
 	}, withMaxWait(maxWait))
 }
+
+// The reply to a write that was just sent is worth waiting for.
+func TestFullMasterSparesWriteInFlight(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		writer := s.dial()
+		writer.doExpect("WATCH k", replyOK)
+		s.fillNode(s.first, len(s.first.Conns()))
+		s.first.PauseWrites(100 * ms)
+		writer.send("INCR n")
+		s.dial().doExpect("GET k", replyNull)
+		writer.expect(intReply(1))
+	})
+}
