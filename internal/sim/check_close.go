@@ -42,7 +42,9 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return correct.when(c.left)
 	case "tunnel":
 		expired := w.net.Now()+w.network.LateBy >= c.connectedAt+c.maxWait() && c.mayBeHeld(since) && !c.hadUpstream(since, func(u *upstream) bool { return u.user == c })
-		return correct.when(c.tunnel() && (expired || c.left || c.hadUpstream(since, func(u *upstream) bool { return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) }) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
+		return correct.when(c.tunnel() && (expired || c.left || c.hadUpstream(since, func(u *upstream) bool {
+			return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) || c.process.mayBeInMinority(u.node, w.net.Now())
+		}) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
 			or(knownAs("missing-run-id-drops-connections").when(c.tunnel() && c.hadUpstream(since, c.leftWithoutRunID)))
 	case "half_reply":
 		return exemptAs("half-reply").when(anyPending(func(cmd *command) bool {
@@ -64,7 +66,7 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 	case "slow":
 		return correct.when((c.usedLarge || c.paused) && c.process.cfg.Hold.MaxBytes < config.Size(1<<20))
 	case "maxclients":
-		return correct.when(c.metFullNode(since))
+		return exemptAs("full-master").when(c.metFullNode(since))
 	case "state":
 		return exemptAs("state-unknown").when(c.stateRefused || anyPending(func(cmd *command) bool { return cmd.setsState() }) &&
 			anyPending(func(cmd *command) bool { return w.judgeFailure(cmd) != violation || cmd.metBusyNode() }))
@@ -124,7 +126,7 @@ func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 // sawPromotionOf reports whether the client's holdfast knows of a failover to u's node since u opened.
 func (c *client) sawPromotionOf(u *upstream) bool {
 	return slices.ContainsFunc(c.w.failovers, func(f *failover) bool {
-		return f.New == u.node && u.openedAt <= f.promotedAt && f.promotedAt <= u.ClosedAt() && f.Epoch == c.process.view().Epoch
+		return f.New == u.node && f.promotedAt != c.w.cluster.RepeatedPromotionAt && u.openedAt <= f.promotedAt && f.promotedAt <= u.ClosedAt() && f.Epoch == c.process.view().Epoch
 	})
 }
 

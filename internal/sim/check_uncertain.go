@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/sentinel"
 )
@@ -66,6 +67,8 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 		return exemptAs("ran-out-of-order")
 	case !unanswered:
 		return violation
+	case c.listener.Mode == config.Shared && (cmd.blocks() || a.ClosedAt()-a.at >= a.by.nodeTimeout()-sampleInterval) && c.metFullNode(a.ClosedAt()):
+		return exemptAs("full-master")
 	case c.leftWithoutRunID(a.upstream):
 		return knownAs("missing-run-id-drops-connections")
 	case cmd.exceedsHoldBytes():
@@ -92,10 +95,12 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 	return paused && !resumed && undisturbed && !cmd.notKept() && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
 }
 
-// leftWithoutRunID reports whether the client's View has changed while u was open, and a probe was
-// refused the run id of u's node.
+// leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked
+// the run id of u's node.
 func (c *client) leftWithoutRunID(u *upstream) bool {
-	return c.hadView(u.openedAt, func(v *sentinel.View) bool { return v.Serving() && v.RunID == "" && v.Master == u.node.Addr() }) &&
+	return c.hadView(u.openedAt, func(v *sentinel.View) bool {
+		return v.Serving() && v.RunID != u.node.RunID() && v.Master == u.node.Addr()
+	}) &&
 		c.hadView(u.openedAt, func(v *sentinel.View) bool { return c.w.net.TimeOf(v.Since) >= u.openedAt })
 }
 
@@ -126,7 +131,19 @@ func (w *world) answeredAfterSelection(a *attempt) bool {
 	if c := a.user; c != nil && (c.paused || c.resumedAt >= a.at) {
 		readAt = w.net.Now()
 	}
-	return a.node.wasReplica(a.at+sampleInterval) && readAt-a.at > sampleInterval || w.mayBeReplaced(a.upstream, a.at, readAt)
+	return a.node.wasReplica(a.at+sampleInterval) && readAt-a.at > sampleInterval || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
+}
+
+// mayBeInMinority reports whether p has lacked most Sentinels, and master a replica, since shortly
+// before the given time.
+func (p *process) mayBeInMinority(master *node, at time.Duration) bool {
+	w, missed := p.w, 0
+	for _, s := range w.sentinels {
+		if p.owner.missedSentinel(s, at-probeTime) {
+			missed++
+		}
+	}
+	return 2*missed > len(w.sentinels) && w.steadyReplicas(master, at-recoveryTime, never) < len(w.nodes)-1
 }
 
 // mayBeReplaced reports whether a failover that had not ended at from may have promoted another node

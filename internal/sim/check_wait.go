@@ -67,7 +67,9 @@ func (w *world) measureWait(c *client) {
 		t.stalled, t.indirect = t.stalled+sampleInterval, true
 	case had(func(a *attempt) bool { return a.open() && c.mayAwait(a.upstream) }):
 		t.silent += sampleInterval
-	case cmd.blocks() && had(func(a *attempt) bool { return a.open() && since < max(a.at, c.lastReplyAt)+cmd.timeout+t.silent+100*ms }):
+	case cmd.blocks() && had(func(a *attempt) bool {
+		return a.open() && since < max(a.at, cmd.writtenAt, c.lastReplyAt)+cmd.timeout+t.silent+100*ms
+	}):
 		t.blocked += sampleInterval
 	case c.acknowledges() && had(func(a *attempt) bool { return a.repliedAt != never && a.refusal == "" }) && w.mayAwaitConfirmation(cmd):
 		t.confirming += sampleInterval

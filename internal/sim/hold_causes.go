@@ -152,7 +152,7 @@ func (c *client) mayLackReplica(since time.Duration) bool {
 }
 
 func (c *client) sentinelForgotReplicas(since time.Duration) bool {
-	return c.w.lackedReplicas(since-recoveryTime) || c.w.lackedMaster(since-recoveryTime)
+	return c.w.lackedReplicas(since-recoveryTime) || c.w.lackedMaster(since-revocationTime) // SENTINEL MONITOR starts with an older epoch
 }
 
 // onlyResetExplains reports whether the client's replica is fine, and only a Sentinel has forgotten it.

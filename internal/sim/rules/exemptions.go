@@ -32,6 +32,7 @@ var Exemptions = []Exemption{
 	{"silent-node", 100, "waiting", "a node that does not answer may still run the command, so it cannot be reported as not executed"},
 	{"connection-needs-time", 100, "waiting", "only a timeout tells a slow master from an absent one, and max_wait may be 0"},
 	{"left-while-held", 100, "waiting", "TCP does not tell a half-close from a client that has given up, and may retry elsewhere"},
+	{"full-master", 100, "connections", "at maxclients, either one waiting client or all that share a connection go without one"},
 	{"half-reply", 100, "closed-connections", "the bytes that a client has received cannot be taken back"},
 	{"state-unknown", 100, "closed-connections", "libraries ignore an error for SELECT or MULTI, and would continue in the wrong state"},
 }

@@ -27,7 +27,7 @@ var KnownFaults = []KnownFault{
 	{"tunnel-ignores-max-wait", 100, "TestTunnelWaitsAtMostMaxWait", "a tunnel that has a connection holds its input beyond max_wait"},
 	{"reload-forgets-promotion", 100, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
 	{"reload-makes-pop-uncertain", 100, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command that no node has started gets -UNCERTAIN"},
-	{"missing-run-id-drops-connections", 100, "TestRefusedLoginKeepsConnections", "when a probe gets no run id, holdfast closes its working connections to the master"},
+	{"missing-run-id-drops-connections", 100, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id"},
 	{"refused-command-closes-subscriber", 100, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
 	{"unsent-command-has-no-deadline", 100, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has the one that names its connection"},
 	{"reset-stops-replica-listener", 100, "TestReplicaListenerSurvivesSentinelReset", "role: replica has no replica while a Sentinel lists none"},
