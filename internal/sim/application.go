@@ -40,7 +40,7 @@ func (w *world) startClients() {
 			operations: w.chooseOperations(r), thinkTime: simnet.Pick(r, 100*ms, 400*ms, 400*ms, 2*time.Second), async: r.OneIn(4),
 			leaveOneIn: simnet.Pick(r, 0, 0, 8, 40), pauseOneIn: simnet.Pick(r, 0, 0, 0, 15)}
 		if w.slowReaders {
-			app.pauseOneIn, app.async = 5, true
+			app.pauseOneIn, app.thinkTime = 2, 100*ms
 		}
 		if w.impatient || r.OneIn(6) {
 			app.timeout = r.Between(100*ms, 1500*ms)

@@ -39,10 +39,11 @@ var focuses = []focus{
 		s.subscribers, s.clients, s.listeners = true, 6, []string{"mode: shared"}
 		s.faults, s.faultGap, s.failoverGap = faultsNamed("fill master", "fill master", "maxclients"), 1500*ms, 4*time.Second
 	}},
-	{"large replies", 2, func(s *settings, r *simnet.Rand) {
-		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 4*time.Second, 4
+	{"large replies", 5, func(s *settings, r *simnet.Rand) {
+		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 4*time.Second, 6
 		s.listeners, s.slowReaders, s.failoverGap = []string{"mode: shared"}, true, 4*time.Second
-		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{(*plan).largeReplies}
+		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{simnet.Pick(r, (*plan).largeReplies, (*plan).manyReplies)}
+		s.holdfasts, s.loops, s.logins, s.hotKey = 1, 1, false, true // so that the clients share a connection
 	}},
 	{"passwords", 3, func(s *settings, r *simnet.Rand) {
 		s.logins, s.faults = true, faultsNamed("change password", simnet.Pick(r, "change password", "kill connections", "kill master"))
@@ -52,7 +53,7 @@ var focuses = []focus{
 		s.faults = faultsNamed(simnet.Pick(r, "demote by hand", "kill node", "partition", "blackhole", "kill connections"))
 		s.faultGap, s.failoverGap = time.Second, 20*time.Second
 	}},
-	{"minority", 4, func(s *settings, r *simnet.Rand) {
+	{"minority", 5, func(s *settings, r *simnet.Rand) {
 		s.faults = faultsNamed("minority partition", "minority partition", simnet.Pick(r, "minority partition", "reload"))
 		s.sentinels, s.sentinel.Quorum, s.faultGap, s.failoverGap, s.duration = 3, 2, 700*ms, 20*time.Second, 8*time.Second
 		s.firstFailover = simnet.Pick(r, s.firstFailover, s.duration)

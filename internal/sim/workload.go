@@ -294,8 +294,16 @@ func (p *plan) largeReplies() {
 	if p.leaveScanDB(); len(p.c.w.writes[keyIn(p.state.db, key)]) == 0 && p.lastWrite == nil {
 		p.addOnKey(key, kindWrite, "SET", key, "#"+padding[:150<<10]).large = true
 	}
-	for range simnet.Pick(p.rand, 1, 8) {
-		p.addOnKey(key, kindRead, "MGET", key, "#").large = true
+	p.addOnKey(key, kindRead, "MGET", key, "#").large = true
+}
+
+// manyReplies asks for more than holdfast may buffer, in values that keep the client on a shared connection.
+func (p *plan) manyReplies() {
+	if key := p.prefix + ":medium"; len(p.commands) == 0 {
+		p.addOnKey(key, kindWrite, "SET", key, "#"+padding[:15<<10]).large = true
+		for range 80 {
+			p.addOnKey(key, kindRead, "MGET", key, "#").large = true
+		}
 	}
 }
 
