@@ -61,7 +61,7 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 	switch {
 	case w.isRecoverable(cmd, a):
 		return violation
-	case unanswered && a.BrokeAt() > 0, unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
+	case unanswered && (a.BrokeAt() > 0 || a.Retransmitting() && w.net.Now()-a.at > a.by.nodeTimeout()), unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
 		return correct
 	case a.behindRefusal(cmd):
 		return exemptAs("ran-out-of-order")
