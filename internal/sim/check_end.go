@@ -19,8 +19,13 @@ func (w *world) checkProgress() {
 	n.Logf("world", "no more faults")
 	// A fault may outlast this wait, as a changed password does while an old process has clients.
 	n.Await(3*time.Minute, func() bool { return !w.disturbed(outage|lagging|eventsLost, n.Now()) && w.healthy() })
-	if !w.healthy() {
-		w.violate("no-master", "the cluster is not healthy three minutes after the last fault")
+	if m := w.master(); !m.IsMaster() && !m.state().byHoldfast { // the Sentinels have no replica that they could promote
+		n.Logf("fault", "an operator makes %s a master", m.Host.Name)
+		m.ReplicaOf("")
+		w.awaitDiscovery()
+	}
+	if !n.Await(time.Minute, w.healthy) {
+		w.violate("no-master", "the cluster is not healthy four minutes after the last fault")
 		return
 	}
 	if !n.Await(recoveryTime, w.allServing) {

@@ -159,7 +159,9 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	unrecognizable := !slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
-	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
+	// A leader lists the old master as a replica only when its failover has ended.
+	unlisted := !r.Announced() || w.lackedReplicas(to.killedAt-probeTime) || w.lastFailover(func(f *failover) bool { return f.Old == r && f.endedAt > to.killedAt-probeTime }) != nil
+	w.report(v.or(knownAs("restart-check-ignores-unlisted-replica").when(unlisted)), "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }
 
 // notePause records that holdfast has paused a restarted master, which another process may be serving.

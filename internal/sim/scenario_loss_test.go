@@ -201,6 +201,20 @@ func TestNoRequestIfReplicasHadNoLink(t *testing.T) {
 	}, withRequests, withNodes(2))
 }
 
+func TestRestartedMasterIsComparedWithOldMaster(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Sleep(recoveryTime)
+		s.failOverBy(s.sentinels[0])
+		s.cluster.Current().Paused = true
+		s.awaitServing(s.second)
+		s.first.ReplicaOf(s.second.Addr())
+		s.await("the link of the old master", s.first.LinkUp)
+		s.killNode(s.second, 100*ms, redismodel.Empty)
+		s.net.Sleep(recoveryTime)
+	}, withRequests, withNodes(2))
+}
+
 // The restart falls between two probes, and holdfast has no other connection that would show it.
 func TestBusyMasterIsNotVerified(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {

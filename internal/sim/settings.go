@@ -40,7 +40,7 @@ type settings struct {
 	impatient        bool // all clients leave if a reply takes long
 
 	operations   []operation // if set, the clients use only these and reads
-	losesNothing bool        // no acknowledged write may be lost, whatever happens
+	losesNothing bool        // every listener confirms reads and writes with all replicas
 
 	loops     int
 	maxWait   string

@@ -3,19 +3,19 @@ package rules
 // Exemptions is all that a check may excuse. A fault of holdfast belongs in KnownFaults.
 var Exemptions = []Exemption{
 	// Loss, reads and routing.
-	{"replica-behind", 100, "lost-writes", "Redis replies before it replicates, and Sentinel does not wait for the replica that it promotes"},
-	{"restart-without-data", 100, "lost-writes", "a node can restart without its data, and its replicas then copy it"},
-	{"unseen-failover", 100, "lost-writes", "only the leading Sentinel announces a failover in time, and it may be unreachable or late"},
-	{"fence-timeout", 100, "lost-writes", "failover.fence_timeout asks to serve the old master although a promotion may still come"},
-	{"revoked-promotion", 100, "lost-writes", "failover.release: promoted asks to serve a master that the Sentinels may still drop"},
-	{"absent-replica-promoted", 100, "lost-writes", "Sentinel chooses by what it can reach and has last seen, not by who has a write"},
-	{"acknowledge-without-replicas", 100, "lost-writes", "acknowledge_without: continue asks for unconfirmed replies"},
-	{"only-copy-reply", 100, "lost-writes", "an error in place of an unconfirmed reply would destroy the data that the command has removed"},
-	{"switchover-interrupted", 100, "lost-writes", "a node that fails or cannot be reached cannot be reconfigured in time; this excuses no loss"},
-	{"repeated-pop", 100, "uncertain-writes", "failover.reissue_blocking asks to wait again, and a lost reply looks like none"},
-	{"role-changed-unannounced", 100, "routing", "Redis tells its clients nothing of a REPLICAOF"},
-	{"same-as-direct", 100, "routing", "Redis does the same on a direct connection, such as a pop for a client whose close has not arrived"},
-	{"master-lacks-data", 100, "reads", "a read cannot return what its master has lost or never received"},
+	{"replica-behind", 26, "lost-writes", "Redis replies before it replicates, and Sentinel does not wait for the replica that it promotes"},
+	{"restart-without-data", 23, "lost-writes", "a node can restart without its data, and its replicas then copy it"},
+	{"unseen-failover", 4, "lost-writes", "only the leading Sentinel announces a failover in time, and it may be unreachable or late"},
+	{"fence-timeout", 1.5, "lost-writes", "failover.fence_timeout asks to serve the old master although a promotion may still come"},
+	{"revoked-promotion", 2.5, "lost-writes", "failover.release: promoted asks to serve a master that the Sentinels may still drop"},
+	{"absent-replica-promoted", 1.5, "lost-writes", "Sentinel chooses by what it can reach and has last seen, not by who has a write"},
+	{"acknowledge-without-replicas", 8, "lost-writes", "acknowledge_without: continue asks for unconfirmed replies"},
+	{"only-copy-reply", 5, "lost-writes", "an error in place of an unconfirmed reply would destroy the data that the command has removed"},
+	{"switchover-interrupted", 1.5, "lost-writes", "a node that fails or cannot be reached cannot be reconfigured in time; this excuses no loss"},
+	{"repeated-pop", 1.5, "uncertain-writes", "failover.reissue_blocking asks to wait again, and a lost reply looks like none"},
+	{"role-changed-unannounced", 3, "routing", "Redis tells its clients nothing of a REPLICAOF"},
+	{"same-as-direct", 1.5, "routing", "Redis does the same on a direct connection, such as a pop for a client whose close has not arrived"},
+	{"master-lacks-data", 39, "reads", "a read cannot return what its master has lost or never received"},
 
 	// Messages.
 	{"message-on-replaced-master", 3, "messages", "The message ran on a master that had been replaced, which passes it to no other node."},

@@ -3,19 +3,20 @@ package rules
 // KnownFaults lists the violations that a run reports without failing.
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
-	{"all-ignores-promoted-replica", 100, "TestAllWaitsForReplicaThatUnreachableLeaderPromoted", "acknowledge: all leaves out a promoted replica if the leader is unreachable"},
-	{"all-ignores-rejoining-replica", 100, "TestAllWaitsForPreferredReplicaThatRejoins", "acknowledge: all leaves out a preferred node that runs and is about to follow"},
-	{"all-ignores-hidden-replica", 100, "TestAllWaitsForHiddenReplica", "acknowledge: all leaves out a hidden replica as soon as it has no link"},
-	{"max-unreplicated-has-several-clocks", 100, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
-	{"switchover-ignores-other-holdfasts", 100, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
-	{"switchover-ignores-hidden-replica", 100, "TestSwitchoverWaitsForHiddenReplica", "a switchover to a hidden replica succeeds, but loses writes or causes a full copy"},
-	{"switchover-resumes-before-promotion", 100, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
-	{"switchover-with-lag-needs-copy", 100, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
-	{"request-promotes-unlinked-replica", 100, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
-	{"reset-leader-is-ignored", 100, "TestFailoverAfterResetIsFenced", "after SENTINEL RESET on all, the events of a leader that has not found the others are ignored"},
-	{"new-process-ignores-stale-sentinel", 100, "TestReloadKeepsHoldForStaleSentinel", "a process that starts after a promotion does not wait for a Sentinel that is about to revert it"},
-	{"busy-master-passes-restart-check", 100, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
-	{"refused-probe-checks-nothing", 100, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
+	{"all-ignores-promoted-replica", 1.5, "TestAllWaitsForReplicaThatUnreachableLeaderPromoted", "acknowledge: all leaves out a promoted replica if the leader is unreachable"},
+	{"all-ignores-rejoining-replica", 1.5, "TestAllWaitsForPreferredReplicaThatRejoins", "acknowledge: all leaves out a preferred node that runs and is about to follow"},
+	{"all-ignores-hidden-replica", 1.5, "TestAllWaitsForHiddenReplica", "acknowledge: all leaves out a hidden replica as soon as it has no link"},
+	{"max-unreplicated-has-several-clocks", 3.5, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
+	{"switchover-ignores-other-holdfasts", 2, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
+	{"switchover-ignores-hidden-replica", 2, "TestSwitchoverWaitsForHiddenReplica", "a switchover to a hidden replica succeeds, but loses writes or causes a full copy"},
+	{"switchover-resumes-before-promotion", 1.5, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
+	{"switchover-with-lag-needs-copy", 3, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
+	{"request-promotes-unlinked-replica", 1.5, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
+	{"reset-leader-is-ignored", 1.5, "TestFailoverAfterResetIsFenced", "after SENTINEL RESET on all, the events of a leader that has not found the others are ignored"},
+	{"new-process-ignores-stale-sentinel", 1.5, "TestReloadKeepsHoldForStaleSentinel", "a process that starts after a promotion does not wait for a Sentinel that is about to revert it"},
+	{"restart-check-ignores-unlisted-replica", 1.5, "TestRestartedMasterIsComparedWithOldMaster", "a restarted master is not compared with a replica that the Sentinels do not list"},
+	{"busy-master-passes-restart-check", 1.5, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
+	{"refused-probe-checks-nothing", 1.5, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
 	{"subscriber-kept-after-kill", 2, "TestKilledSubscriberIsClosedSoonAfterFailover", "With release: promoted, a subscriber whose connection breaks within 3 s of a failover, a start or a reload is subscribed again, and misses messages."},
