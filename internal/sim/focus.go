@@ -40,7 +40,7 @@ var focuses = []focus{
 		s.faults, s.faultGap, s.failoverGap = faultsNamed("fill master", "fill master", "maxclients"), 1500*ms, 4*time.Second
 	}},
 	{"large replies", 5, func(s *settings, r *simnet.Rand) {
-		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 4*time.Second, 6
+		s.faults, s.faultGap, s.duration, s.clients = faultsNamed("half reply"), 300*ms, 6*time.Second, 8
 		s.listeners, s.slowReaders, s.failoverGap = []string{"mode: shared"}, true, 4*time.Second
 		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{simnet.Pick(r, (*plan).largeReplies, (*plan).manyReplies)}
 		s.holdfasts, s.loops, s.logins, s.hotKey = 1, 1, false, true // so that the clients share a connection
