@@ -50,6 +50,7 @@ func TestReplyOfLaggingReplicaIsDiscarded(t *testing.T) {
 func TestLaggingReplicaIsTriedOnceWithoutMaster(t *testing.T) {
 	const maxWait = 1500 * ms
 	runWithReplicaReader(t, "session", func(s *scenario, c *scriptedConn) {
+		defer s.killClient(c) // endless attempts would make the shutdown slow
 		s.getAheadOfReplica(c)
 		s.net.Sleep(100 * ms) // until the write's offset is known
 		s.killMaster()
