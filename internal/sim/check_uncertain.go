@@ -134,7 +134,7 @@ func (w *world) answeredAfterSelection(a *attempt) bool {
 	return a.node.wasReplica(a.at+sampleInterval) && readAt-a.at > sampleInterval || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
 }
 
-// mayBeInMinority reports whether p has lacked most Sentinels, and master a replica, since shortly
+// mayBeInMinority reports whether p has lacked most Sentinels, and master most replicas, since shortly
 // before the given time.
 func (p *process) mayBeInMinority(master *node, at time.Duration) bool {
 	w, missed := p.w, 0
@@ -143,7 +143,7 @@ func (p *process) mayBeInMinority(master *node, at time.Duration) bool {
 			missed++
 		}
 	}
-	return 2*missed > len(w.sentinels) && w.steadyReplicas(master, at-recoveryTime, never) < len(w.nodes)-1
+	return 2*missed > len(w.sentinels) && 2*w.steadyReplicas(master, at-recoveryTime, never) < len(w.nodes)-1
 }
 
 // mayBeReplaced reports whether a failover that had not ended at from may have promoted another node

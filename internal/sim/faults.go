@@ -51,6 +51,8 @@ var (
 	focusFaults = []fault{
 		{"remove from all Sentinels", func(w *world) bool { return w.injectRemove(true) }},
 		{"minority partition", func(w *world) bool { return w.healthy() && w.partition(minoritySide) }},
+		{"pause and fail over", (*world).injectPausedFailover},
+		{"kill Sentinels and some replicas", (*world).injectLossOfSentinels},
 		{"half reply", (*world).injectHalfReply},
 		{"full sync", (*world).injectFullSync},
 		{"fill master", (*world).injectFullMaster},

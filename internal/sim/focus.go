@@ -96,6 +96,13 @@ var focuses = []focus{
 	}},
 	{"Sentinels", 4, func(s *settings, r *simnet.Rand) {
 		s.faults, s.failoverGap = faultsNamed("Sentinel"), 4*time.Second
+		if r.OneIn(2) {
+			s.faults, s.nodes = faultsNamed("kill Sentinels and some replicas"), max(s.nodes, 3)
+		}
+	}},
+	{"paused writes", 2, func(s *settings, r *simnet.Rand) {
+		s.faults, s.firstFailover, s.faultGap = faultsNamed("pause and fail over"), s.duration, 700*ms
+		s.listeners[0], s.clients, s.network.LoopBuffer = "mode: shared", 8, 0
 	}},
 }
 

@@ -91,7 +91,7 @@ func (w *world) mayLackMaster(p *process) bool {
 		return true
 	case w.requests && m.term == m.restartedInTerm: // it may lack data; see checkNotOutdated
 		return true
-	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == "" || w.steadyReplicas(m, now-recoveryTime, never) < len(w.nodes)-1):
+	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == ""), p.mayBeInMinority(m, now-probeTime):
 		return true // it cannot know the master, or may be on the minority side
 	}
 	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
@@ -99,7 +99,8 @@ func (w *world) mayLackMaster(p *process) bool {
 		case f.Stage < sentinelmodel.Switched, f.switchedAt != never && f.switchedAt+w.sentinel.HelloDelay >= now-200*ms:
 			return true
 		case f.Stage == sentinelmodel.Aborted:
-			return now < f.electedAt+w.fenceTimeout()+probeTime || f.promotedAt != never && now < f.promotedAt+revocationTime
+			unseen := h.missedSentinel(f.Leader, f.electedAt-recoveryTime) && now < f.electedAt+w.fenceTimeout()+probeTime
+			return unseen || f.endedAt >= since || f.promotedAt != never && now < f.promotedAt+revocationTime
 		}
 		return now < f.promotedAt+revocationTime && slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
 			return s.ConfigEpoch() < f.Epoch || h.missedSentinel(s, f.electedAt-recoveryTime)
