@@ -135,12 +135,11 @@ func (w *world) judgeLoss(l loss) verdict {
 // ranBeforeForeseeableDemotion reports whether a Sentinel has demoted the new master that ran a write,
 // because it still had its role from an earlier failover, and would have told holdfast so.
 func (w *world) ranBeforeForeseeableDemotion(run *execution) bool {
-	const longestHold = 5 * time.Second
 	f := w.lastFailover(func(f *failover) bool { return f.New == run.node && f.promotedAt == run.node.stateAt(run.at).roleSince })
 	if f == nil {
 		return false
 	}
-	later := run.node.stateAt(f.promotedAt + min(w.sentinel.ConvertAfter, longestHold))
+	later := run.node.stateAt(f.promotedAt + min(w.sentinel.ConvertAfter, propagationTime))
 	return later.follows == f.Old && slices.Max(f.knownAt) > later.roleSince &&
 		!slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return !run.attempt.by.couldAsk(s, f.electedAt, later.roleSince) })
 }
@@ -196,13 +195,13 @@ func (w *world) judgeFence(l loss, f *failover) verdict {
 	case run.at >= f.fenceEnd() && run.at < f.switchedAt+eventDelay:
 		return exemptAs("fence-timeout")
 	case run.at >= f.fenceEnd():
-		return exemptAs("unseen-failover").when(run.at <= n.outcome)
+		return f.judgeOldMaster(l.cmd.sender(), run.at)
 	case run.at > max(n.election, n.promotion)+eventDelay && f.Old == run.node:
-		return f.judgeIgnored()
+		return f.judgeIgnored(l.cmd.sender())
 	case run.at <= at && (!promoted.followed(run.node, from-resumeTime, at, harmlessLag) || !run.node.stateAt(min(at, run.at+harmlessLag)).running):
 		return exemptAs("replica-behind")
 	}
-	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay).or(f.judgeIgnored())
+	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay).or(f.judgeIgnored(l.cmd.sender()))
 }
 
 // judgeSwitchoverLoss has no exemption, because the switchover has reported success or has itself

@@ -130,7 +130,7 @@ func (w *world) onRequest(s *sentinelmodel.Sentinel, from netip.AddrPort, err er
 	r := w.sentRequests[i]
 	for _, earlier := range w.sentRequests {
 		f := earlier.failover
-		if r.switchover != nil || earlier.switchover != nil || f == nil || f.Stage == sentinelmodel.Aborted || f.Epoch <= s.ConfigEpoch() && f != s.Leading() {
+		if r.switchover != nil || earlier.switchover != nil || f == nil || f.Stage == sentinelmodel.Aborted || f.Late || f.Epoch <= s.ConfigEpoch() && f != s.Leading() {
 			continue
 		}
 		if f.Old != w.nodeAt(r.by.view().Master) { // another crash
@@ -152,7 +152,7 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 		return
 	}
 	r := w.betterReplica(to, to)
-	if r == nil {
+	if r == nil || !to.received(r.History()[len(to.History())]) { // its further writes may be those of an earlier master
 		return
 	}
 	// Only a replication id that holdfast has seen shows that the replica has the master's earlier data.

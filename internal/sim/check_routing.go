@@ -15,6 +15,8 @@ const (
 	minorityLimit = 3 * time.Second
 	// maxQuickSends is how often a command may be sent again without a backoff.
 	maxQuickSends = 10
+	// propagationTime is how long holdfast gives the Sentinels to learn of a promotion.
+	propagationTime = 5 * time.Second
 	// roleAge is how old holdfast's last probe of a node's role may be.
 	roleAge = 2 * time.Second
 )
@@ -65,17 +67,35 @@ func (w *world) judgeMaster(p *process, n *node) verdict {
 		}
 		switch notice := f.noticeOf(p); {
 		case f.Old == n && now >= notice.election+eventDelay && now < f.fenceEnd():
-			return f.judgeIgnored()
+			return f.judgeIgnored(p)
 		case f.switchedAt != never && n != w.master():
-			v = exemptAs("unseen-failover").when(now <= notice.outcome)
+			v = f.judgeOldMaster(p, now)
 		}
 	}
 	return v
 }
 
-// judgeIgnored judges that a process has not acted on the events of f.
-func (f *failover) judgeIgnored() verdict {
-	return knownAs("reset-leader-is-ignored").when(f.afterReset)
+// judgeOldMaster judges that p has used the old master of f after the announcement of the new one.
+func (f *failover) judgeOldMaster(p *process, at time.Duration) verdict {
+	unaware := 0
+	for _, knownAt := range f.knownAt {
+		if knownAt > at-probeTime {
+			unaware++
+		}
+	}
+	return exemptAs("unseen-failover").when(at <= f.noticeOf(p).outcome).
+		or(exemptAs("revoked-promotion").when(2*unaware > len(f.knownAt) && at >= f.promotion()+propagationTime))
+}
+
+// judgeIgnored judges that p has not acted on the events of f.
+func (f *failover) judgeIgnored(p *process) verdict {
+	var named string
+	for _, v := range p.views {
+		if f.w.net.TimeOf(v.Since) <= f.noticeOf(p).election {
+			named = v.Master
+		}
+	}
+	return knownAs("reset-leader-is-ignored").when(f.afterReset).or(knownAs("late-configuration-ends-fence").when(named != "" && named != f.Old.Addr()))
 }
 
 // judgeRefusedProbes judges that p has not learned what its probes of n would have shown.

@@ -136,6 +136,9 @@ func (n *node) wasBetween(from, to time.Duration, matches func(condition) bool) 
 
 // followed reports whether n received the writes of master, with at most this lag, all the time.
 func (n *node) followed(master *node, from, to, lag time.Duration) bool {
+	if s := master.stateAt(to); s.follows == nil && s.roleSince > max(from, 0) { // its replicas reconnect between two samples
+		return false
+	}
 	return !n.wasBetween(from, to, func(c condition) bool { return c.source != master || c.delay > lag || c.paused })
 }
 

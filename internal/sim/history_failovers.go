@@ -49,6 +49,9 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	}
 	switch f.Stage {
 	case sentinelmodel.Selected:
+		if r != nil && r.switchover != nil {
+			r.switchover.disconnected = r.by.owner.host.LastBreak(f.Old.(*node).Host) >= r.switchover.startedAt
+		}
 		if do := w.afterSelection; do != nil {
 			w.afterSelection = nil
 			do(model)

@@ -3,12 +3,14 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
 	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/sim/simnet"
 	"holdfast/internal/testkit/respclient"
 )
 
@@ -102,6 +104,34 @@ func TestWritesWaitForStaleSentinel(t *testing.T) { failBackBeforeStaleSentinel(
 
 func TestReloadKeepsHoldForStaleSentinel(t *testing.T) {
 	failBackBeforeStaleSentinel(t, func(s *scenario) { s.reload(s.holdfasts[0], 1) })
+}
+
+// After a partition, the subscription returns in time for an election, and the polls only later.
+func TestFenceOutlastsNewsOfEarlierFailover(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		leader, p, c := s.sentinels[0], s.process().sim, s.dialChecked(0, 0)
+		record := p.OnConnWrite
+		p.OnConnWrite = func(socket *simnet.Socket, b []byte) {
+			if record(socket, b); strings.Contains(string(b), "\r\n"+masterName+"\r\n") {
+				socket.Blackhole()
+			}
+		}
+		s.net.Partition(p.Host, leader.Host)
+		s.failOverBy(leader)
+		s.net.Sleep(recoveryTime)
+		s.require(leader.Failover() == nil, "no second failover starts")
+		f := leader.Leading()
+		f.Paused = true
+		s.net.Heal()
+		s.net.Sleep(recoveryTime)
+		f.Paused = false
+		s.await("the election", func() bool { return f.Stage == sentinelmodel.Elected })
+		f.Paused = true
+		s.net.Sleep(tick)
+		c.send(c.overwrite)
+		p.OnConnWrite = record
+		s.net.Sleep(recoveryTime)
+	})
 }
 
 // The other two Sentinels find each other first.

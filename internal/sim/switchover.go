@@ -18,6 +18,7 @@ type switchover struct {
 	lateDemotion bool
 	startedAt    time.Duration
 	asked        bool // it has sent SENTINEL FAILOVER
+	disconnected bool // a connection to the master broke before the demotion was due
 	done         bool
 	reported     bool // its process was alive at its end
 	err          error
@@ -105,7 +106,7 @@ func (w *world) watchFullCopies(p *process, s *switchover) {
 func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
 	old, promoted := f.Old.(*node), f.New.(*node)
 	interrupted := w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil || promoted.wasReplica(f.promotion()+1) ||
-		!p.couldProbe(old, s.startedAt) || old.wasPaused(s.startedAt) || p.sim.StalledUntil() >= s.startedAt ||
+		s.disconnected || !p.couldProbe(old, s.startedAt) || old.wasPaused(s.startedAt) || p.sim.StalledUntil() >= s.startedAt ||
 		p.owner.missedSentinel(f.Leader, s.startedAt) || promoted.was(s.startedAt, isSilent) ||
 		!promoted.followed(old, s.startedAt, f.electedAt, never) || w.wasCut(promoted.Host, old.Host, s.startedAt, never)
 	return exemptAs("switchover-interrupted").when(interrupted).

@@ -7,7 +7,7 @@ var Exemptions = []Exemption{
 	{"restart-without-data", 23, "lost-writes", "a node can restart without its data, and its replicas then copy it"},
 	{"unseen-failover", 4, "lost-writes", "only the leading Sentinel announces a failover in time, and it may be unreachable or late"},
 	{"fence-timeout", 1.5, "lost-writes", "failover.fence_timeout asks to serve the old master although a promotion may still come"},
-	{"revoked-promotion", 2.5, "lost-writes", "failover.release: promoted asks to serve a master that the Sentinels may still drop"},
+	{"revoked-promotion", 2.5, "lost-writes", "a promotion that most Sentinels do not know may or may not last; release: promoted asks not to wait for them"},
 	{"absent-replica-promoted", 1.5, "lost-writes", "Sentinel chooses by what it can reach and has last seen, not by who has a write"},
 	{"acknowledge-without-replicas", 8, "lost-writes", "acknowledge_without: continue asks for unconfirmed replies"},
 	{"only-copy-reply", 5, "lost-writes", "an error in place of an unconfirmed reply would destroy the data that the command has removed"},
