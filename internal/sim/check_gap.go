@@ -58,7 +58,7 @@ func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
 	switch {
 	case e.Args[0] == "PUBLISH" && cmd != nil && len(cmd.runs) == 0 && e.Node.IsMaster() && !cmd.client.replicaOnly():
 		w.pubsub.published = append(w.pubsub.published, publication{cmd, len(cmd.client.holdfast.processes) > 1})
-	case strings.EqualFold(e.Args[0], "SUBSCRIBE"):
+	case strings.EqualFold(e.Args[0], "SUBSCRIBE") && !e.Conn.Socket.Peer().Closed():
 		name, _, _ := strings.Cut(e.Conn.Name, "-")
 		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
 		all := w.subscriberNamed(name).subscriptions
@@ -131,6 +131,8 @@ func (w *world) judgeGap(g gap) {
 		w.exempt("message-on-replaced-master", g)
 	case g.c.replicaOnly():
 		w.expectCloseForGap(g)
+	case g.after == nil && g.before.node != g.run.node: // its process has not learned of the failover yet
+		w.judgeGapInFailover(g)
 	case g.after == nil:
 		w.violate("subscription", "%v on a connection that still works", g)
 	case g.before.node == g.after.node && w.leftAfterRefusal(g):
@@ -138,7 +140,7 @@ func (w *world) judgeGap(g gap) {
 	case w.failedOverBetween(g.before, g.after):
 		w.judgeGapInFailover(g)
 	case w.brokeSoonAfterNewMaster(g):
-		w.knownFault("subscriber-kept-after-kill", "subscription", "%v after the master closed its connection", g)
+		w.knownFault("subscriber-kept-after-kill", "subscription", "%v after losing its connection to a new master", g)
 	default:
 		w.violate("subscription", "%v, and was subscribed again without a failover", g)
 	}
@@ -157,6 +159,9 @@ const promotionGrace = 3 * time.Second
 
 func (w *world) brokeSoonAfterNewMaster(g gap) bool {
 	p, brokeAt := g.c.process, g.before.socket.BrokeAt()
+	if g.before.node.was(g.before.at+sampleInterval, func(c condition) bool { return !c.master }) { // demoted and promoted by hand
+		return w.promotedWithin(g.before, promotionGrace)
+	}
 	return brokeAt > 0 && p.cfg.Failover.Release == config.Promoted && (w.promotedWithin(g.before, promotionGrace) || brokeAt < p.startedAt+promotionGrace+time.Second)
 }
 
@@ -203,17 +208,36 @@ func (w *world) judgeGapInFailover(g gap) {
 	switch {
 	case onOldMaster && (leftAt < g.run.at+deliveryTime || c.wasCutOff(n, g.run.at)):
 		w.exempt("message-lost-with-connection", g)
+	case onOldMaster && c.resumedAt > g.run.at:
+		w.knownFault("failover-drops-unread-messages", "subscription", "%v, which was in holdfast's socket while the client did not read", g)
 	case onOldMaster:
 		w.violate("subscription", "%v, which the old master had sent", g)
 	case sent.by.owner != c.holdfast:
 		w.exempt("message-through-other-holdfast", g)
 	case g.publish.inReload:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
+	case w.reconnectsFirst(g.publish.command, sent):
+		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, whose client has reconnected together with it", g)
 	case c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)
 	default:
 		w.violate("subscription", "%v, which was sent before its subscription was restored", g)
 	}
+}
+
+// reconnectsFirst reports whether the client of a message was itself subscribed or blocked.
+func (w *world) reconnectsFirst(publish *command, sent *attempt) bool {
+	for _, all := range w.subscriberNamed(publish.client.name).subscriptions {
+		if slices.ContainsFunc(all, func(s *subscription) bool { return s.socket == sent.Socket && s.at <= sent.at }) {
+			return true
+		}
+	}
+	for cmd := publish.previous; cmd != nil; cmd = cmd.previous {
+		if cmd.kind == kindPop && len(cmd.attempts) > 1 && cmd.lastAttempts()[0].Socket == sent.Socket {
+			return true
+		}
+	}
+	return false
 }
 
 // wasCutOff reports whether the client's holdfast may have had no answer from n since the given time.

@@ -105,3 +105,16 @@ func TestSubscriberGetsHeldMessageAfterSlowReconnect(t *testing.T) {
 		publisher.publishFor(2 * time.Second)
 	})
 }
+
+func TestSlowSubscriberGetsMessagesFromBeforeFailover(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		subscriber, publisher := s.dialPubSub()
+		subscriber.c.pause(3 * time.Second)
+		publisher.publishFor(2 * time.Second)
+		s.fenceMaster()
+		s.finishFailover()
+		publisher.publishFor(time.Second)
+	}, func(s *settings) {
+		s.network.LoopBuffer, s.sections[1] = 512, "limits: {loops: 1, client_buffer: 4KiB}"
+	})
+}

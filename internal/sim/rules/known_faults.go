@@ -22,7 +22,8 @@ var KnownFaults = []KnownFault{
 	// Messages.
 	{"subscriber-kept-after-kill", 2, "TestKilledSubscriberIsClosedSoonAfterFailover", "With release: promoted, a subscriber whose connection breaks within 3 s of a failover, a start or a reload is subscribed again, and misses messages."},
 	{"refused-command-interrupts-subscription", 2, "TestSubscriberGetsMessagesWhileItsWriteWaits", "A subscriber whose command the new master refuses has no subscription until the next attempt."},
-	{"subscriber-reconnects-after-publishers", 2, "TestSubscriberGetsHeldMessageAfterSlowReconnect", "After a failover, a subscriber misses messages of its own holdfast if its new connection is slow or fails, or another process of a reload sends them."},
+	{"subscriber-reconnects-after-publishers", 2, "TestSubscriberGetsHeldMessageAfterSlowReconnect", "After a failover, a subscriber misses messages of its own holdfast if its new connection is slow or fails, in a reload, or if the publisher is subscribed or blocked too."},
+	{"failover-drops-unread-messages", 1, "TestSlowSubscriberGetsMessagesFromBeforeFailover", "A failover drops the messages that holdfast has left in the socket of a subscriber that reads slowly, and the subscriber stays connected."},
 
 	// Errors, waits and closes.
 	{"wait-starts-again", 100, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it"},
