@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"time"
+
+	"holdfast/proxy/command"
 )
 
 // If exclusive upstreams use up a node's maxclients, the node refuses shared upstreams too. The
@@ -50,7 +52,7 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 		return 0
 	}
 	for s := range l.sessionsOf(backend) {
-		if s.listener.shared && s.upstream.isExclusive() && !l.expectsReply(s) && (victim == nil || cost(s) <= cost(victim)) {
+		if s.listener.shared && s.upstream.isExclusive() && (victim == nil || cost(s) <= cost(victim)) {
 			victim = s // ties go to the highest descriptor, which is usually the newest client
 		}
 	}
@@ -59,6 +61,11 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 		return false
 	case victim.state.ReceivesPushes() && !victim.midReply():
 		l.closeAfterFlush(victim, closeMaxClients)
+	case l.expectsReply(victim):
+		if victim.upstream.usable() {
+			victim.upstream.setState(upstreamDraining) // it is closed after the replies
+			l.wake(victim)
+		}
 	default:
 		l.leaveUpstream(victim)
 	}
@@ -68,11 +75,14 @@ func (l *loop) freeNodeSlot(backend *backend) bool {
 // expectsReply reports whether the session will probably get a reply soon. Without its upstream, a
 // write would get -UNCERTAIN instead.
 func (l *loop) expectsReply(s *session) bool {
+	if !s.pending.CurrentFullySent() || s.midReply() {
+		return false
+	}
 	limit := l.proxy.nodeTimeout
-	if s.mayBeBlocked() || s.midReply() {
+	if s.pending.Current().Kind == command.Wait || s.backend.master.route(s.pending.CurrentCommand()).Blocks {
 		limit = blockedThreshold
 	}
-	return s.pending.CurrentFullySent() && l.now.Sub(s.lastSend.at) < limit
+	return l.now.Sub(s.lastSend.at) < limit
 }
 
 // hasReservedSlot reports whether a freed slot is currently reserved for a shared upstream.

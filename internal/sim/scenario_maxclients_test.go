@@ -83,10 +83,33 @@ func TestFullMasterSparesWriteInFlight(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		writer := s.dial()
 		writer.doExpect("WATCH k", replyOK)
+		subscriber := s.dial()
+		subscriber.doExpect("SUBSCRIBE news", "*3")
 		s.fillNode(s.first, len(s.first.Conns()))
 		s.first.PauseWrites(100 * ms)
-		writer.send("INCR n")
+		writer.send("INCR n", "WAIT 0 100")
 		s.dial().doExpect("GET k", replyNull)
 		writer.expect(intReply(1))
+		subscriber.expectNoReply(0)
 	})
+}
+
+func TestFullMasterTakesConnectionOfBusyClient(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		busy := s.dial()
+		busy.doExpect("WATCH k", replyOK)
+		s.fillNode(s.first, len(s.first.Conns()))
+		c := s.dial()
+		for i := range 2000 {
+			if busy.send("INCR n"); i == 100 {
+				c.send("GET k")
+			}
+			s.net.Sleep(100 * time.Microsecond)
+		}
+		s.require(len(c.frames) == 1, "the shared client has no reply while the other keeps sending")
+		s.fillNode(s.first, 100)
+		for i := range 2000 {
+			busy.expect(intReply(i + 1))
+		}
+	}, func(s *settings) { s.network.Latency = 2 * ms })
 }
