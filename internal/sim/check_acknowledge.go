@@ -67,7 +67,11 @@ func (w *world) judgeWaiver(cmd *command) verdict {
 // command has removed.
 func (cmd *command) mayBeOnlyCopy() bool {
 	if cmd.queued() {
-		return slices.ContainsFunc(cmd.tx.members, (*command).writes) || cmd.beyondReplayBytes
+		hasValue := func(m *command) bool {
+			return slices.ContainsFunc(m.runs, func(r *execution) bool { return slices.Contains(r.Reply, '#') })
+		}
+		return slices.ContainsFunc(cmd.tx.members, (*command).writes) && slices.ContainsFunc(cmd.tx.members, hasValue) ||
+			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.beyondReplayBytes || m.large })
 	}
 	isEmpty := slices.Contains([]string{ok, "$-1\r\n", "_\r\n"}, string(cmd.answeredBy.Reply))
 	return !isEmpty && (cmd.kind == kindPop || cmd.script != "" || slices.Contains(cmd.args, "GET"))

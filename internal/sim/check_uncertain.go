@@ -171,7 +171,8 @@ func (a *attempt) behindRefusal(cmd *command) bool {
 
 // mayUse reports whether u may have been the client's connection at its end.
 func (c *client) mayUse(u *upstream) bool {
-	return !u.control && (!u.Closed() || u.ClosedAt() >= c.connectedAt)
+	pooled := u.user == nil || u.user.listener.Mode == config.Shared && c.listener.Mode == config.Shared
+	return !u.control && (pooled || u.user == c) && (!u.Closed() || u.ClosedAt() >= c.connectedAt)
 }
 
 // brokenUpstreams returns at how many different times a connection that may be the client's broke.

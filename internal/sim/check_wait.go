@@ -27,9 +27,10 @@ const (
 
 // waitTimes is where a command has spent its time.
 type waitTimes struct {
-	held    time.Duration // in holdfast, also behind held commands
-	stretch time.Duration // the part of held since its client last had a master
-	absent  time.Duration // the part of stretch in which no master was in service
+	held      time.Duration // in holdfast, also behind held commands
+	stretch   time.Duration // the part of held since its client last had a master
+	absent    time.Duration // the part of stretch in which no master was in service
+	behindOwn time.Duration // the part of held in which a silent node had holdfast's own command
 
 	// These count only while it is its client's oldest command.
 	blocked     time.Duration // at a node, as it has asked for
@@ -41,8 +42,17 @@ type waitTimes struct {
 	unexplained time.Duration
 
 	restartedAt time.Duration
-	behindOwn   bool // a silent node had holdfast's own command, which precedes it
 	indirect    bool // a part was attributed by facts that may concern other commands
+}
+
+// checkServing checks that a process with clients has a reason not to serve. So its Views can explain
+// waits and errors, however short.
+func (w *world) checkServing(h *holdfast) {
+	for _, p := range h.processes {
+		if len(h.clients) > 0 && !p.serving && !p.killed && !w.shuttingDown && p.ctx.Err() == nil && w.net.Now()-p.changedAt > sampleInterval && !w.mayLackMaster(p) {
+			w.violate("needless-hold", "%s does not serve: %s", p.name, p.view().Reason)
+		}
+	}
 }
 
 // measureWait attributes the last sampleInterval of the client's unanswered commands.
@@ -75,10 +85,10 @@ func (w *world) measureWait(c *client) {
 		t.confirming += sampleInterval
 	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p)):
 		t.indirect = t.indirect || c.replicaOnly() && !c.knowsReplica(since-recoveryTime) && w.steadyReplicas(w.master(), since-recoveryTime, never) > 0
+		t.indirect = t.indirect || !c.replicaOnly() && !c.masterExplainsHold(since)
 		if c.onlyResetExplains(since) {
 			t.afterReset += sampleInterval
 		}
-		t.behindOwn = t.behindOwn || p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
 		w.measureHold(c)
 	case c.acknowledges() && len(cmd.attempts) == 0 && w.mayAwaitConfirmation(cmd): // the check of rights waits behind a confirmation
 		t.confirming += sampleInterval
@@ -126,12 +136,15 @@ func (w *world) measureHold(c *client) {
 			servedAt = max(servedAt, a.at)
 		}
 	}
+	behindOwn := c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
 	for _, cmd := range c.pending[:c.complete] {
 		t := &cmd.waits
 		if t.restartedAt < servedAt {
 			t.restartedAt, t.stretch, t.absent = servedAt, 0, 0
 		}
-		t.behindOwn = t.behindOwn || head.waits.behindOwn
+		if behindOwn {
+			t.behindOwn += sampleInterval
+		}
 		t.held, t.stretch = t.held+sampleInterval, t.stretch+sampleInterval
 		if !c.process.serving && !c.replicaOnly() {
 			t.absent += sampleInterval
@@ -150,7 +163,7 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return knownAs("tunnel-ignores-max-wait")
 	case t.held > limit && t.stretch <= connectLimit+limit && t.absent < t.stretch && (c.listener.AcknowledgeWithout == config.Continue || cmd.script != "" && w.minReplicas > 0):
 		return knownAs("wait-starts-again") // after the wait for replicas
-	case t.held > connectLimit && t.behindOwn:
+	case (t.stretch > connectLimit || t.absent > limit) && t.behindOwn > 0 && t.stretch-t.behindOwn <= connectLimit:
 		return knownAs("unsent-command-has-no-deadline")
 	case t.absent > limit, t.stretch > connectLimit:
 		return violation

@@ -60,6 +60,7 @@ func (w *world) sample() {
 		}
 	}
 	for _, h := range w.holdfasts {
+		w.checkServing(h)
 		for _, c := range h.clients {
 			w.measureWait(c)
 		}

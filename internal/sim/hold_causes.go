@@ -89,7 +89,7 @@ func (w *world) mayLackMaster(p *process) bool {
 		return true
 	case h.couldNotUse(m, since), m.wasReplica(now - 200*ms), m.wasReplica(since) && !m.wasPromoted(w, since):
 		return true
-	case w.requests && m.term == m.restartedInTerm: // it may lack data; see checkNotOutdated
+	case w.requests && m.term == m.restartedInTerm && w.steadyReplicas(m, since, never) < len(w.nodes)-1: // a replica may have more data
 		return true
 	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == ""), p.mayBeInMinority(m, now-probeTime):
 		return true // it cannot know the master, or may be on the minority side
@@ -190,18 +190,29 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 	if c.replicaOnly() {
 		return c.mayLackReplica(since)
 	}
-	needed := 0
+	resumeTime := 2 * sampleInterval
+	if c.process != c.holdfast.current || c.movedAt >= since {
+		resumeTime += handoverPause
+	}
+	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
+		c.hadMaster(since-backoffTime, func(m *node) bool {
+			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
+		})
+}
+
+func (c *client) neededReplicas() (needed int) {
 	for _, cmd := range c.pending {
 		if needed = max(needed, cmd.neededReplicas()); cmd.writes() || cmd.tx != nil {
 			needed = max(needed, c.w.minReplicas)
 		}
 	}
-	resumeTime := 2 * sampleInterval
-	if c.process != c.holdfast.current || c.movedAt >= since {
-		resumeTime += handoverPause
-	}
-	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(needed, since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
-		c.hadMaster(since-backoffTime, func(m *node) bool {
-			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
-		})
+	return needed
+}
+
+// masterExplainsHold is mayBeHeld without the causes that may concern only other connections.
+func (c *client) masterExplainsHold(since time.Duration) bool {
+	return c.lackedMaster(since-2*sampleInterval) || c.hadMaster(since, func(m *node) bool {
+		return !c.holdfast.host.Reaches(m.Host) || c.w.steadyReplicas(m, since-probeTime, never) < c.neededReplicas() ||
+			m.was(since-backoffTime, func(c condition) bool { return c.silent || c.loading || c.full || !c.master })
+	})
 }
