@@ -53,7 +53,6 @@ type clientRecord struct {
 	keepsWatch      bool          // of an earlier transaction
 	usedLarge       bool
 	stuck           bool
-	blockedAt       time.Duration     // when it last issued a blocking command
 	writtenWhenIdle int               // bytes that it had sent at busySince
 	passwords       map[string]string // with which it has logged in
 
@@ -109,9 +108,6 @@ func (c *client) issue(cmd *command) {
 		c.busySince, c.writtenWhenIdle = now, c.written
 	}
 	cmd.recordIssued()
-	if cmd.blocks() {
-		c.blockedAt = now
-	}
 	c.out = append(c.out, respclient.Request(cmd.args...)...)
 	cmd.end, cmd.issuedAt, cmd.writtenAt = c.written+len(c.out), now, never
 	cmd.beyondReplayBytes = cmd.end-c.writtenWhenIdle > int(c.holdfast.current.cfg.Limits.ReplayBytes)

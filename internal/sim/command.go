@@ -5,7 +5,6 @@ package sim
 import (
 	"bytes"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -72,7 +71,7 @@ type command struct {
 
 	end                 int           // number of bytes that the client has sent up to its end
 	issuedAt, writtenAt time.Duration // when the client began and finished sending it; writtenAt is never until then
-	firstSentAt, sentAt time.Duration // when holdfast sent it to a master
+	firstSentAt         time.Duration // when holdfast first sent it
 	sends               int           // to any node
 	abandoned           bool          // its client left while it was held
 	confirmed           bool          // its reply says that replicas have it
@@ -82,7 +81,6 @@ type command struct {
 	answeredBy          *execution // whose reply the client got
 
 	beyondReplayBytes bool // its pipeline exceeded limits.replay_bytes when it was issued
-	lostConns         int  // how often its client's connection may have broken between the last result and the first send
 	restartUnnoticed  bool // last sent to a master that had restarted since its last probe
 }
 
@@ -101,7 +99,6 @@ type execution struct {
 	term     int // of the node
 	onMaster bool
 	empty    bool // the node had no data
-	overtook bool // an earlier write of the client had been sent, and had not run
 	state    connState
 	at       time.Duration
 	sequence int
@@ -166,9 +163,6 @@ func (w *world) onExecute(e *redismodel.Execution) {
 	n := w.findNode(func(n *node) bool { return n.Node == e.Node })
 	run := &execution{Execution: *e, node: n, term: n.term, onMaster: n.IsMaster(), empty: n.Last() == nil,
 		state: connState{e.Conn.DB, e.Conn.Proto, e.Conn.User}, at: w.net.Now(), sequence: w.executions}
-	run.overtook = w.minReplicas > 0 && slices.ContainsFunc(cmd.client.pending, func(earlier *command) bool {
-		return earlier.id < cmd.id && earlier.writes() && earlier.sends > 0 && len(earlier.runs) == 0
-	})
 	if cmd.runs = append(cmd.runs, run); cmd.key != "" && run.Entry != nil && run.state.db == cmd.state.db {
 		for _, key := range cmd.keys {
 			w.writes[key] = append(w.writes[key], cmd)
@@ -233,14 +227,9 @@ func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
 		w.checkSend(p, cmd, n)
 		if cmd.sends++; cmd.sends == 1 {
 			cmd.firstSentAt = w.net.Now()
-			cmd.lostConns = w.killsSince(max(cmd.client.lastResultAt, cmd.client.connectedAt))
 		}
 		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
-			cmd.sentAt = w.net.Now()
 			cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
-		}
-		if p.serving && p.reconnectedAt < p.changedAt {
-			p.reconnectedAt = w.net.Now()
 		}
 	})
 }

@@ -91,14 +91,6 @@ func (w *world) lastFailover(matches func(*failover) bool) *failover {
 	return nil
 }
 
-// awaitsRevocation reports whether, since the given time, holdfast may have waited for a Sentinel to
-// announce the promotion of an aborted failover.
-func (w *world) awaitsRevocation(since time.Duration) bool {
-	return slices.ContainsFunc(w.failovers, func(f *failover) bool {
-		return f.Stage == sentinelmodel.Aborted && f.promotedAt != never && since < f.promotedAt+revocationTime
-	})
-}
-
 func (w *world) fenceTimeout() time.Duration {
 	return time.Duration(w.holdfasts[0].current.cfg.Failover.FenceTimeout)
 }

@@ -74,7 +74,7 @@ func (n *node) wasPaused(since time.Duration) bool {
 // steadyReplicas returns how many nodes have followed master all the time, with at most this lag.
 func (w *world) steadyReplicas(master *node, since, lag time.Duration) int {
 	return w.countNodes(func(n *node) bool {
-		return n.StartedAt() <= max(since, 0) && !n.was(since, func(c condition) bool { return c.source != master || c.delay > lag })
+		return n.StartedAt() <= max(since, 0) && !n.was(since, func(c condition) bool { return c.source != master || c.paused || c.delay > lag })
 	})
 }
 

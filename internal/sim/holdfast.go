@@ -60,10 +60,8 @@ type process struct {
 	serving   bool
 	changedAt time.Duration // when the View last changed
 
-	served        map[nodeTerm]bool // the masters that it or its predecessors have served
-	firstMaster   string            // of its first serving View
-	connectedAt   time.Duration     // when a loop last got the first connection to the master of a serving View
-	reconnectedAt time.Duration     // when it last sent the first command under a serving View
+	served      map[nodeTerm]bool // the masters that it or its predecessors have served
+	firstMaster string            // of its first serving View
 }
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
@@ -115,9 +113,6 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	}
 	p.sim.OnWatch = func(s *simnet.Socket) {
 		w.recordSocket(p, s)
-		if p.serving && p.connectedAt < p.changedAt && s.RemoteAddr().String() == p.view().Master {
-			p.connectedAt = w.net.Now()
-		}
 	}
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	h.processes = append(h.processes, p)
