@@ -121,7 +121,9 @@ const (
 
 func (w *world) injectPartition() bool { return w.partition(cut(w.rand.IntN(int(masterAlone) + 1))) }
 
-func (w *world) partition(where cut) bool {
+func (w *world) partition(where cut) bool { return w.partitionFor(where, w.faultLength()) }
+
+func (w *world) partitionFor(where cut, d time.Duration) bool {
 	if w.disturbed(partitioned, w.net.Now()) {
 		return false
 	}
@@ -135,7 +137,7 @@ func (w *world) partition(where cut) bool {
 	for _, h := range w.holdfasts {
 		holdfasts = append(holdfasts, h.host)
 	}
-	master, d := []*simnet.Host{w.master().Host}, w.faultLength()
+	master := []*simnet.Host{w.master().Host}
 	side, rest := master, slices.Concat(nodes, sentinels, holdfasts)
 	switch where {
 	case masterFromHoldfast:

@@ -25,6 +25,12 @@ var focuses = []focus{
 	{"session reads", 4, readOwnWrites},
 	{"strong reads", 3, readStrongly},
 	{"confirmed reads", 5, confirmEverything},
+	{"replica that is cut off", 4, cutOffReplica},
+	{"lost replies in outages", 2, loseRepliesInOutages},
+	{"long minority", 4, stayInMinority},
+	{"reads during reloads", 2, readDuringReloads},
+	{"delayed requests", 3, delayRequests},
+	{"stalled switchovers", 2, stallSwitchovers},
 	{"subscribers of replicas", 3, func(s *settings, r *simnet.Rand) {
 		s.subscribers, s.clients = true, 8
 		s.listeners = []string{"mode: shared", "role: replica, mode: " + simnet.Pick(r, "shared", "dedicated")}

@@ -12,6 +12,7 @@ func TestSessionReadAvoidsLaggingReplica(t *testing.T) {
 	for name, change := range map[string]func(s *scenario, c *scriptedConn){
 		"other connection": func(s *scenario, _ *scriptedConn) { s.dial().doExpect("SET k new", replyOK) },
 		"other listener":   func(s *scenario, _ *scriptedConn) { s.dialListener(1).doExpect("SET k new", replyOK) },
+		"second key":       func(s *scenario, _ *scriptedConn) { s.dial().doExpect("MSET other 1 k new", replyOK) },
 		"transaction": func(s *scenario, _ *scriptedConn) {
 			other := s.dial()
 			other.send("MULTI", "SET k new", "EXEC")

@@ -61,3 +61,18 @@ func TestReplicaReadSeesWriteOfOldProcess(t *testing.T) {
 		s.require(s.onNode(s.second, "GET k") == bulkReply("v"), "the replica does not lag")
 	})
 }
+
+func TestReloadDoesNotCountIdleTimeAsWait(t *testing.T) {
+	const maxWait = 3 * time.Second
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.overwrite)
+		s.net.Sleep(maxWait)
+		s.killMaster()
+		start, write := s.net.Now(), c.send(c.overwrite)[0]
+		s.net.Sleep(tick)
+		s.reloadAndWait()
+		s.expectOutcome(write, notExecuted)
+		s.expectTimeout(start, maxWait)
+	}, withMaxWait(maxWait))
+}

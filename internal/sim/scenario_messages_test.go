@@ -118,3 +118,20 @@ func TestSlowSubscriberGetsMessagesFromBeforeFailover(t *testing.T) {
 		s.network.LoopBuffer, s.sections[1] = 512, "limits: {loops: 1, client_buffer: 4KiB}"
 	})
 }
+
+func TestDisconnectedSubscriberIsClosedWithEarlyRelease(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		subscriber, publisher := s.dialPubSub()
+		s.net.Sleep(5 * time.Second)
+		s.disturb(partitioned)
+		s.net.Partition(s.holdfasts[0].host, s.first.Host)
+		s.net.After(2*time.Second, s.net.Heal)
+		for _, c := range s.first.Conns() {
+			if c.Subscribed() {
+				c.Socket.Peer().Break()
+			}
+		}
+		publisher.publishFor(5 * time.Second)
+		s.require(subscriber.c.closed, "the subscriber is still connected")
+	}, func(s *settings) { s.sections[0] = "failover: {release: promoted}" })
+}

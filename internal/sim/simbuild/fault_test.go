@@ -9,7 +9,7 @@ import (
 )
 
 // numFaults makes it deliberate to delete a fault. If the code has changed, rewrite the fault instead.
-const numFaults = 94
+const numFaults = 114
 
 func TestEveryFaultApplies(t *testing.T) {
 	const root = "../../.."
