@@ -139,7 +139,8 @@ func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
 	// A failover or a restart has closed it, and holdfast has seen no change of the node afterwards.
 	unnoticed := func(u *upstream) bool {
 		at := u.BrokeAt()
-		return at > 0 && (c.loginRefused(at) || w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || c.holdfast.host.DelayedUntil(u.node.Host) >= at))
+		late := w.net.Now()-at > longWait || u.node.was(at-probeTime, func(c condition) bool { return c.silent })
+		return at > 0 && (c.loginRefused(at) || w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || late))
 	}
 	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed)))
 }

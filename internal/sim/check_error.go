@@ -64,11 +64,12 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 		if says("confirmed what this command read") {
 			return w.judgeUnconfirmed(cmd)
 		}
-		since, lag := cmd.issuedAt-probeTime, never
+		since, lag := cmd.issuedAt-attachTime, never
 		if limit := time.Duration(c.listener.MaxUnreplicated); limit > 0 && says("max_unreplicated") {
 			since, lag = since-limit, confirmableLag(limit)
 		}
-		return correct.when(c.lackedReplicas(cmd.neededReplicas(), since, lag))
+		return correct.when(c.lackedReplicas(cmd.neededReplicas(), since, lag)).
+			or(knownAs("hold-counts-as-unreplicated").when(says("max_unreplicated") && c.lackedMaster(cmd.issuedAt-2*sampleInterval)))
 	case "BUSY": // holdfast could not restore the client's state
 		return correct.when(cmd.followsRefused() || cmd.metBusyNode())
 	case "WRONGPASS", "NOAUTH":
@@ -103,7 +104,8 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept())).
 			or(knownAs("reload-forgets-promotion").when(!early(c.process)))
 	case "READONLY", "LOADING", "MASTERDOWN", "UNBLOCKED":
-		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).or(correct.when(len(cmd.attempts) > maxRefusals))
+		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).
+			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts) > maxRefusals))
 	case "NOSCRIPT":
 		return knownAs("restarted-master-lacks-scripts").when(cmd.restartUnnoticed)
 	}
@@ -131,12 +133,17 @@ func (w *world) judgeExpiry(cmd *command) verdict {
 	if cmd.client.onlyResetExplains(cmd.issuedAt) {
 		return knownAs("reset-stops-replica-listener")
 	}
-	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired())
+	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
+		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0))
 }
 
 func (cmd *command) mayHaveExpired() bool {
 	c := cmd.client
-	deadline := cmd.issuedAt + c.maxWait() - c.w.network.LateBy
+	first := cmd // holdfast answers a handshake or WAIT itself, which does not end the wait
+	for first.previous != nil && !first.previous.hasToken() && first.previous.answeredAt >= cmd.issuedAt {
+		first = first.previous
+	}
+	deadline := first.issuedAt + c.maxWait() - c.w.network.LateBy
 	return c.w.net.Now() >= deadline && c.mayBeHeld(deadline-sampleInterval)
 }
 
@@ -203,13 +210,13 @@ func (w *world) judgeUnconfirmed(cmd *command) (v verdict) {
 		// holdfast must refuse a write, and not execute it, once all replicas have been silent for this long.
 		const noticeTime = 5 * time.Second
 		if cmd.writes() && !a.node.wasReplica(a.at-noticeTime-c.maxWait()) && !c.holdfast.couldNotUse(a.node, a.at-noticeTime) && !slices.ContainsFunc(w.nodes, func(n *node) bool {
-			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node })
+			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node || c.loading })
 		}) {
 			continue
 		}
 		var last *sentinel.View
 		replaced := c.hadView(a.at, func(v *sentinel.View) bool {
-			changed := last != nil && (v.Master != last.Master || v.RunID != last.RunID)
+			changed := last != nil && (v.Master != last.Master || v.RunID != last.RunID || v.Promotion != last.Promotion)
 			last = v
 			return changed
 		})

@@ -165,7 +165,7 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 
 func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	promoted, r := f.New.(*node), w.requestOf(f.Failover)
-	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.at) {
+	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.at || f.Old.(*node).discarded(l.write.Entry, r.at) != nil) {
 		return w.judgeDiscard(l, s)
 	}
 	v := exemptAs("replica-behind")
@@ -210,7 +210,11 @@ func (w *world) judgeSwitchoverLoss(l loss, f *failover, r *request) verdict {
 	if !f.New.Announced() {
 		return knownAs("switchover-ignores-hidden-replica")
 	}
-	return knownAs("switchover-ignores-other-holdfasts").when(r.switchover != nil && l.cmd.client.holdfast != r.by.owner && l.write.at >= r.switchover.startedAt)
+	if l.cmd.client.tunnel() && l.cmd.client.holdfast == r.by.owner && r.switchover != nil && l.write.at >= r.switchover.startedAt {
+		return knownAs("switchover-ignores-tunnels")
+	}
+	byOther := l.cmd.client.holdfast != r.by.owner || l.write.Blocked && len(w.holdfasts) > 1 // a push through another ends the pop
+	return knownAs("switchover-ignores-other-holdfasts").when(r.switchover != nil && byOther && l.write.at >= r.switchover.startedAt)
 }
 
 // judgeLeftOut decides whether acknowledge: all could do without the replica that f has promoted.

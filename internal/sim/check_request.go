@@ -74,7 +74,9 @@ func (w *world) checkRequest(r *request) {
 	case r.afterRestart:
 		// After a restart the replicas are about to lose their data, so any of them is better than waiting.
 		since := now - maxCheckAge
-		if w.findNode(func(n *node) bool { return !master.History().Extends(n.stateAt(since).data) }) == nil &&
+		if w.findNode(func(n *node) bool {
+			return !master.History().Extends(n.stateAt(since).data) || n.Offset() > master.Offset()
+		}) == nil &&
 			master.StartedAt() < since-w.redis.LoadTime && !master.wasReplica(since) {
 			w.violate("request", "%s asks for a failover, although %s runs and has all data", p.name, master.Host.Name)
 		}

@@ -134,6 +134,9 @@ func (c *secondClient) checkReply(frame string) {
 		w.count("replies of the second master without the first")
 	}
 	start := max(c.sentAt, c.conn.process.sim.StalledUntil())
+	if c.conn.process != c.holdfast.current || c.conn.movedAt >= c.sentAt {
+		start += handoverPause
+	}
 	if waited := w.net.Now() - start; waited > secondLatency {
 		w.violate("second-master", "%s's %v takes %v, although its master is healthy", c.name, c.args, waited)
 	}

@@ -5,6 +5,7 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast/config"
@@ -30,7 +31,7 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 		attempts = cmd.attempts
 		refused := len(attempts) > 0 && attempts[len(attempts)-1].refusal != ""
 		repeatable = c.process.cfg.Failover.ReissueBlocking && !c.left && !refused && !cmd.metBusyNode() && !cmd.mayHaveExpired() && !cmd.followsRefused() && !cmd.exceedsHoldBytes() &&
-			!slices.ContainsFunc(attempts, w.answeredAfterSelection)
+			!slices.ContainsFunc(attempts, func(a *attempt) bool { return a.refusal == "" && w.answeredAfterSelection(a) })
 	}
 	for _, a := range attempts {
 		v = v.or(w.judgeInterruption(cmd, a))
@@ -42,16 +43,26 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 		return v
 	case cmd.notKept():
 		return exemptAs("too-large-to-resend")
-	case c.brokenUpstreams(max(c.lastResultAt, c.connectedAt)) > maxResends:
-		return exemptAs("command-may-harm-node")
 	}
-	silentNodes := 0
+	return cmd.judgeSuspicion()
+}
+
+// judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.
+func (cmd *command) judgeSuspicion() verdict {
+	c := cmd.client
+	broken, silent, refused := c.brokenUpstreams(max(c.lastResultAt, c.connectedAt)), 0, 0
 	for _, a := range cmd.attempts {
+		if a.refusal != "" && !strings.Contains(a.refusal, "NOREPLICAS") {
+			if refused++; a.BrokeAt() > 0 {
+				broken--
+			}
+		}
 		if cmd.kind == kindScan && a.repliedAt == never && a.ClosedAt()-a.at >= 250*ms {
-			silentNodes++
+			silent++
 		}
 	}
-	return exemptAs("command-may-harm-node").when(silentNodes > 1)
+	return exemptAs("command-may-harm-node").when(broken > maxResends || silent > 1).
+		or(knownAs("refusal-counts-as-broken-connection").when(broken > 0 && broken+refused > maxResends))
 }
 
 // judgeInterruption judges that the client does not get the node's reply to a.
@@ -92,14 +103,14 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
 	})
 	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && w.killsSince(a.at) == 0
-	return paused && !resumed && undisturbed && !cmd.notKept() && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
+	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
 }
 
 // leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked
-// the run id of u's node.
+// the run id or the promotion of u's node.
 func (c *client) leftWithoutRunID(u *upstream) bool {
 	return c.hadView(u.openedAt, func(v *sentinel.View) bool {
-		return v.Serving() && v.RunID != u.node.RunID() && v.Master == u.node.Addr()
+		return v.Serving() && (v.RunID != u.node.RunID() || v.Promotion != c.process.view().Promotion && u.node.term == u.term) && v.Master == u.node.Addr()
 	}) &&
 		c.hadView(u.openedAt, func(v *sentinel.View) bool { return c.w.net.TimeOf(v.Since) >= u.openedAt })
 }
@@ -131,7 +142,8 @@ func (w *world) answeredAfterSelection(a *attempt) bool {
 	if c := a.user; c != nil && (c.paused || c.resumedAt >= a.at) {
 		readAt = w.net.Now()
 	}
-	return a.node.wasReplica(a.at+sampleInterval) && readAt-a.at > sampleInterval || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
+	demoted := a.node.wasReplica(a.at+sampleInterval) && (a.user == nil || !a.user.replicaOnly())
+	return demoted || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
 }
 
 // mayBeInMinority reports whether p has lacked most Sentinels, and master most replicas, since shortly

@@ -39,6 +39,7 @@ type waitTimes struct {
 	stalled     time.Duration
 	deferred    time.Duration // for a reload or a switchover
 	afterReset  time.Duration // held only because a Sentinel has forgotten the replicas
+	otherLogin  time.Duration // held only because the login of other clients is refused
 	unexplained time.Duration
 
 	restartedAt time.Duration
@@ -75,8 +76,10 @@ func (w *world) measureWait(c *client) {
 	switch {
 	case p.sim.StalledUntil() > since:
 		t.stalled, t.indirect = t.stalled+sampleInterval, true
-	case had(func(a *attempt) bool { return a.open() && c.mayAwait(a.upstream) }):
+	case had(func(a *attempt) bool { return (a.open() || a.awaitsLaterReplies()) && c.mayAwait(a.upstream) }):
 		t.silent += sampleInterval
+	case p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
+		t.silent, t.indirect = t.silent+sampleInterval, true
 	case cmd.blocks() && had(func(a *attempt) bool {
 		return a.open() && since < max(a.at, cmd.writtenAt, c.lastReplyAt)+cmd.timeout+t.silent+100*ms
 	}):
@@ -94,6 +97,9 @@ func (w *world) measureWait(c *client) {
 		t.confirming += sampleInterval
 	case p != c.holdfast.current && t.deferred < handoverPause, p.switchover != nil && cmd.guards != nil && t.deferred < watchPause:
 		t.deferred += sampleInterval
+	case c.othersLoginRefused():
+		t.otherLogin, t.indirect = t.otherLogin+sampleInterval, true
+		w.measureHold(c)
 	default:
 		t.unexplained += sampleInterval
 	}
@@ -136,6 +142,9 @@ func (w *world) measureHold(c *client) {
 			servedAt = max(servedAt, a.at)
 		}
 	}
+	if p := c.process; c.replicaOnly() || c.acknowledges() && p.serving { // each new node can start the wait again
+		servedAt = max(servedAt, p.changedAt)
+	}
 	behindOwn := c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
 	for _, cmd := range c.pending[:c.complete] {
 		t := &cmd.waits
@@ -161,14 +170,17 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return violation
 	case t.held > limit && c.tunnel() && c.hadUpstream(cmd.issuedAt, func(u *upstream) bool { return u.openedAt >= c.connectedAt }):
 		return knownAs("tunnel-ignores-max-wait")
-	case t.held > limit && t.stretch <= connectLimit+limit && t.absent < t.stretch && (c.listener.AcknowledgeWithout == config.Continue || cmd.script != "" && w.minReplicas > 0):
-		return knownAs("wait-starts-again") // after the wait for replicas
+	case t.stretch <= 2*connectLimit && t.absent < t.stretch && (t.stretch > connectLimit || t.absent > limit) &&
+		(c.acknowledges() || cmd.script != "" && w.minReplicas > 0 || c.metFullNode(cmd.issuedAt)):
+		return knownAs("wait-starts-again") // after the wait for replicas, or for one of several connections
 	case (t.stretch > connectLimit || t.absent > limit) && t.behindOwn > 0 && t.stretch-t.behindOwn <= connectLimit:
 		return knownAs("unsent-command-has-no-deadline")
 	case t.absent > limit, t.stretch > connectLimit:
 		return violation
 	case t.held > connectLimit, t.held > limit && t.stretch <= limit:
 		return knownAs("wait-starts-again")
+	case t.otherLogin > slack:
+		return knownAs("refused-login-delays-other-clients")
 	case t.afterReset > slack:
 		return knownAs("reset-stops-replica-listener")
 	case t.held > limit:

@@ -195,3 +195,8 @@ func (cmd *command) lastAttempts() []*attempt {
 
 // open reports whether holdfast can still expect the reply.
 func (a *attempt) open() bool { return a.repliedAt == never && !a.Closed() && !a.Ended() }
+
+// awaitsLaterReplies reports whether a was refused, and the node has yet to answer what follows it.
+func (a *attempt) awaitsLaterReplies() bool {
+	return a.refusal != "" && len(a.unanswered) > 0 && a.unanswered[0].open()
+}

@@ -14,7 +14,7 @@ const sampleInterval = 20 * ms
 type condition struct {
 	master  bool
 	silent  bool // down, frozen or running a slow script
-	busy    bool // it answers -BUSY
+	busy    bool // it answers -BUSY, or soon will
 	loading bool
 	paused  bool
 	full    bool

@@ -21,6 +21,8 @@ const (
 	slotTime = 1100 * ms
 	// probeTime is how long holdfast may take to learn of a change by polling.
 	probeTime = 1200 * ms
+	// attachTime is how long it may take to count a new replica, which first has to report its offset.
+	attachTime = time.Second + probeTime
 )
 
 func (p *process) nodeTimeout() time.Duration { return time.Duration(p.cfg.Sentinel.Timeout) }
@@ -74,6 +76,10 @@ func (n *node) wasPaused(since time.Duration) bool {
 // steadyReplicas returns how many nodes have followed master all the time, with at most this lag.
 func (w *world) steadyReplicas(master *node, since, lag time.Duration) int {
 	return w.countNodes(func(n *node) bool {
+		lag := lag
+		if since < n.periods[0].start { // it has just attached, and counts only once it has received something
+			lag = min(lag, harmlessLag)
+		}
 		return n.StartedAt() <= max(since, 0) && !n.was(since, func(c condition) bool { return c.source != master || c.paused || c.delay > lag })
 	})
 }
@@ -164,6 +170,12 @@ func (c *client) onlyResetExplains(since time.Duration) bool {
 func (c *client) replicaFailed(since time.Duration) bool {
 	m := c.w.master()
 	since -= recoveryTime
+	for _, s := range c.w.sentinels {
+		if c.holdfast.missedSentinel(s, since) { // its list is as old as the longest fault
+			since -= 12 * time.Second
+			break
+		}
+	}
 	unusable := func(n *node) bool {
 		return !n.Announced() || n.was(since, func(c condition) bool { return c.source != m }) || c.holdfast.couldNotUse(n, since)
 	}
@@ -194,7 +206,7 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 	if c.process != c.holdfast.current || c.movedAt >= since {
 		resumeTime += handoverPause
 	}
-	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-probeTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
+	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-attachTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
 		c.hadMaster(since-backoffTime, func(m *node) bool {
 			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
 		})
@@ -212,7 +224,13 @@ func (c *client) neededReplicas() (needed int) {
 // masterExplainsHold is mayBeHeld without the causes that may concern only other connections.
 func (c *client) masterExplainsHold(since time.Duration) bool {
 	return c.lackedMaster(since-2*sampleInterval) || c.hadMaster(since, func(m *node) bool {
-		return !c.holdfast.host.Reaches(m.Host) || c.w.steadyReplicas(m, since-probeTime, never) < c.neededReplicas() ||
+		return !c.holdfast.host.Reaches(m.Host) || c.w.steadyReplicas(m, since-attachTime, never) < c.neededReplicas() ||
 			m.was(since-backoffTime, func(c condition) bool { return c.silent || c.loading || c.full || !c.master })
 	})
+}
+
+// othersLoginRefused reports whether the client's process may be dialing with a refused login for the
+// clients of another listener.
+func (c *client) othersLoginRefused() bool {
+	return c.process.loginRefused() && slices.ContainsFunc(c.process.cfg.Listeners, func(l config.Listener) bool { return l.Trust || l.Password != "" })
 }

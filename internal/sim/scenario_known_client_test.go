@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
 )
 
 // The world's checks judge the errors, waits and closes of these scenarios.
@@ -163,4 +164,78 @@ func TestReplicaListenerSurvivesSentinelReset(t *testing.T) {
 			s.net.Sleep(100 * ms)
 		}
 	}, withListener("role: replica"), func(s *settings) { s.sentinel.ConvertAfter = 8 * time.Second })
+}
+
+func TestMaxUnreplicatedSurvivesAbortedFailover(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.net.Sleep(recoveryTime)
+		c.send(c.pop, c.overwrite)
+		s.net.Sleep(tick)
+		s.whenSelected(func(f *sentinelmodel.Failover) { f.Paused = true })
+		s.fenceMaster()
+		s.paused.Paused = false
+		s.net.Sleep(recoveryTime)
+		s.abortFailover()
+		c.do()
+	}, withListener("max_unreplicated: 500ms"))
+}
+
+func TestRefusalsDoNotMakeCommandSuspect(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.add(kindPop, "BLPOP", "queue", "#", "15").timeout = 15 * time.Second
+		c.send()
+		for range maxResends {
+			s.net.Sleep(time.Second)
+			s.first.Do(func() { s.first.ReplicaOf(s.second.Addr()) })
+			s.net.Sleep(100 * ms)
+			s.first.Do(func() { s.first.ReplicaOf("") })
+		}
+		s.net.Sleep(time.Second)
+		s.killNode(s.first, time.Second, redismodel.AppendOnly)
+		c.do()
+	})
+}
+
+func TestRefusedLoginDelaysOnlyItsClients(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.setPassword(holdfastUser)
+		s.dialListener(1).send("GET k")
+		for range 3 {
+			s.net.Sleep(1300 * ms)
+			c := s.dialChecked(0, 0)
+			c.do(c.login, c.get)
+		}
+	}, requireLogins, func(s *settings) { s.listeners = append(s.listeners, "trust: true") })
+}
+
+func TestRefusedPopOfDepartedClientIsDropped(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.push)
+		s.fenceMaster()
+		s.finishFailover()
+		c.do(c.get)
+		c.send(c.pop)
+		c.c.close()
+		s.net.Sleep(time.Second)
+		s.second.SetConfig("min-replicas-to-write", "0")
+		s.net.Sleep(time.Second)
+	}, withMaxWait(5*time.Second), requireOneReplica)
+}
+
+func TestSwitchoverKeepsWritesOfTunnel(t *testing.T) {
+	runScenario(t, config.Tunnel, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.add(kindPop, "BLPOP", "queue", "#", "15").timeout = 15 * time.Second
+		c.send(c.overwrite)
+		s.whenSelected(func(*sentinelmodel.Failover) {
+			for _, n := range s.nodes[1:] {
+				s.setLag(n, 400*ms, time.Second)
+			}
+			s.sendDirectly(s.first, encodeCommands("RPUSH queue element"))
+		})
+		s.switchOver(true)
+	}, withProcedures)
 }

@@ -11,5 +11,5 @@ func (n *Node) Full(room int) bool { return len(n.conns)+room > n.setting("maxcl
 // Lag returns how late the node receives its master's writes.
 func (n *Node) Lag() time.Duration { return n.lag }
 
-// Busy reports whether the node refuses commands because of a slow script.
-func (n *Node) Busy() bool { return n.busy }
+// Busy reports whether a slow script is running.
+func (n *Node) Busy() bool { return n.busy || n.inScript }
