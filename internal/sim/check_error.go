@@ -210,7 +210,7 @@ func (w *world) judgeUnconfirmed(cmd *command) (v verdict) {
 		// holdfast must refuse a write, and not execute it, once all replicas have been silent for this long.
 		const noticeTime = 5 * time.Second
 		if cmd.writes() && !a.node.wasReplica(a.at-noticeTime-c.maxWait()) && !c.holdfast.couldNotUse(a.node, a.at-noticeTime) && !slices.ContainsFunc(w.nodes, func(n *node) bool {
-			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node || c.loading })
+			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node || !c.silent && n.LinkUp() && !n.Responsive() })
 		}) {
 			continue
 		}

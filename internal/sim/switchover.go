@@ -118,7 +118,7 @@ func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
 // as the reason why there is none.
 func (w *world) checkDemotionUndone(p *process, s *switchover) {
 	n := w.master()
-	if state := n.state(); state.follows != nil && state.byHoldfast && state.roleSince >= s.startedAt &&
+	if state := n.state(); s.asked && state.follows != nil && state.byHoldfast && state.roleSince >= s.startedAt &&
 		w.findNode(func(n *node) bool { return n.Running() && n.IsMaster() }) == nil {
 		w.report(exemptAs("switchover-interrupted").when(!p.couldProbe(n, state.roleSince)), "no-master", "the switchover of %s has ended, and %s is still a replica", p.name, n.Host.Name)
 	}
