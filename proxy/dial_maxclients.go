@@ -78,6 +78,11 @@ func (l *loop) expectsReply(s *session) bool {
 	if !s.pending.CurrentFullySent() || s.midReply() {
 		return false
 	}
+	for e := range s.pending.All() {
+		if e.Kind == command.Subscribe { // once that is confirmed, the client would miss messages
+			return false
+		}
+	}
 	limit := l.proxy.nodeTimeout
 	if s.pending.Current().Kind == command.Wait || s.backend.master.route(s.pending.CurrentCommand()).Blocks {
 		limit = blockedThreshold

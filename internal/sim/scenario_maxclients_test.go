@@ -113,3 +113,20 @@ func TestFullMasterTakesConnectionOfBusyClient(t *testing.T) {
 		}
 	}, func(s *settings) { s.network.Latency = 2 * ms })
 }
+
+// A subscription must not be confirmed on a connection that is about to be closed.
+func TestFullMasterRepeatsUnconfirmedSubscription(t *testing.T) {
+	for delay := time.Duration(0); delay < 10*ms; delay += ms / 2 {
+		runScenario(t, config.Shared, func(s *scenario) {
+			c := s.dial()
+			c.doExpect("WATCH k", replyOK)
+			s.fillNode(s.first, len(s.first.Conns()))
+			other := s.dial()
+			s.net.After(delay, func() { c.send("SUBSCRIBE news") })
+			other.doExpect("GET k", replyNull)
+			s.fillNode(s.first, 100)
+			s.net.Sleep(3 * time.Second)
+			s.require(s.counters().Closed["missed_messages"] == 0, "after %v: the subscriber stayed without a connection", delay)
+		}, func(s *settings) { s.network.Latency = 2 * ms })
+	}
+}
