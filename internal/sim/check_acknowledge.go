@@ -71,7 +71,7 @@ func (cmd *command) mayBeOnlyCopy() bool {
 			return slices.ContainsFunc(m.runs, func(r *execution) bool { return slices.Contains(r.Reply, '#') })
 		}
 		return slices.ContainsFunc(cmd.tx.members, (*command).writes) && slices.ContainsFunc(cmd.tx.members, hasValue) ||
-			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.beyondReplayBytes || m.large })
+			slices.ContainsFunc(cmd.tx.members, func(m *command) bool { return m.beyondReplayBytes || m.notKept() })
 	}
 	isEmpty := slices.Contains([]string{ok, "$-1\r\n", "_\r\n"}, string(cmd.answeredBy.Reply))
 	return !isEmpty && (cmd.kind == kindPop || cmd.script != "" || slices.Contains(cmd.args, "GET"))

@@ -103,6 +103,7 @@ type gap struct {
 	c             *client
 	publish       publication
 	run           *execution
+	failedDial    bool          // a connection with the subscription failed in its handshake just before
 	before, after *subscription // the last before the message, and the next on another connection, if any
 }
 
@@ -110,6 +111,7 @@ func (s *subscriber) gapAt(c *client, publish publication) gap {
 	g := gap{c: c, publish: publish, run: publish.runs[0]}
 	for _, sub := range s.subscriptions[publish.args[1]] {
 		if c.holdfast.bySocket[sub.socket] == nil {
+			g.failedDial = g.failedDial || sub.node == g.run.node && sub.at <= g.run.at && g.run.at < sub.endedAt()+backoffTime
 			continue // holdfast gave up this connection during its handshake
 		}
 		if sub.published <= s.judged {
@@ -220,7 +222,7 @@ func (w *world) judgeGapInFailover(g gap) {
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
 	case w.reconnectsFirst(g.publish.command, sent):
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, whose client has reconnected together with it", g)
-	case c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
+	case g.failedDial || c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)
 	default:
 		w.violate("subscription", "%v, which was sent before its subscription was restored", g)

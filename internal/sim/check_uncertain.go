@@ -74,6 +74,8 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 		return violation
 	case unanswered && (a.BrokeAt() > 0 || a.Retransmitting() && w.net.Now()-a.at > a.by.nodeTimeout()), unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
 		return correct
+	case c.replicaOnly() && c.lackedMaster(a.at): // the listener changes its replica
+		return correct
 	case a.behindRefusal(cmd):
 		return exemptAs("ran-out-of-order")
 	case !unanswered:

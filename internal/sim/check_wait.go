@@ -81,7 +81,7 @@ func (w *world) measureWait(c *client) {
 	case p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
 		t.silent, t.indirect = t.silent+sampleInterval, true
 	case cmd.blocks() && had(func(a *attempt) bool {
-		return a.open() && since < max(a.at, cmd.writtenAt, c.lastReplyAt)+cmd.timeout+t.silent+100*ms
+		return a.open() && a.completeAt != never && since < max(a.completeAt, c.lastReplyAt)+cmd.timeout+t.silent+100*ms
 	}):
 		t.blocked += sampleInterval
 	case c.acknowledges() && had(func(a *attempt) bool { return a.repliedAt != never && a.refusal == "" }) && w.mayAwaitConfirmation(cmd):
@@ -144,6 +144,14 @@ func (w *world) measureHold(c *client) {
 	}
 	if p := c.process; c.replicaOnly() || c.acknowledges() && p.serving { // each new node can start the wait again
 		servedAt = max(servedAt, p.changedAt)
+	}
+	for _, u := range slices.Backward(c.holdfast.upstreams) {
+		if u.openedAt < head.issuedAt {
+			break
+		}
+		if u.user == nil && u.BrokeAt() > 0 {
+			servedAt = max(servedAt, u.openedAt)
+		}
 	}
 	behindOwn := c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
 	for _, cmd := range c.pending[:c.complete] {

@@ -14,4 +14,4 @@ func Range(first, last uint64) iter.Seq[uint64] {
 func Quick() iter.Seq[uint64] { return Range(1, 40) }
 
 // Full returns the seeds of "make test-full", to which the floors apply.
-func Full() iter.Seq[uint64] { return Range(1, 1200) }
+func Full() iter.Seq[uint64] { return Range(1, 1600) }
