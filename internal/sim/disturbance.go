@@ -14,7 +14,7 @@ import (
 // never is a time after the end of every simulation.
 const never time.Duration = math.MaxInt64 / 2
 
-// cause is a set of conditions under which the documentation allows an error, a delay or a loss.
+// cause is a set of injected conditions. They decide when a fault may begin, and when all have ended.
 type cause uint32
 
 const (

@@ -57,5 +57,5 @@ func (w *world) injectPasswordChange() bool {
 
 // hasOutdatedLogin reports whether the nodes refuse the login of one of h's processes.
 func (w *world) hasOutdatedLogin(h *holdfast) bool {
-	return slices.ContainsFunc(h.processes, func(p *process) bool { return string(p.cfg.Redis.Password) != w.passwords[holdfastUser] })
+	return slices.ContainsFunc(h.processes, (*process).loginRefused)
 }

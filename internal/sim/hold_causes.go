@@ -19,6 +19,8 @@ const (
 	backoffTime = 500 * ms
 	// slotTime is how long holdfast keeps a free slot of a full node for a shared connection.
 	slotTime = 1100 * ms
+	// longestSentinelFault is how long a seed can keep a Sentinel from answering.
+	longestSentinelFault = 12 * time.Second
 	// probeTime is how long holdfast may take to learn of a change by polling.
 	probeTime = 1200 * ms
 	// attachTime is how long it may take to count a new replica, which first has to report its offset.
@@ -171,8 +173,8 @@ func (c *client) replicaFailed(since time.Duration) bool {
 	m := c.w.master()
 	since -= recoveryTime
 	for _, s := range c.w.sentinels {
-		if c.holdfast.missedSentinel(s, since) { // its list is as old as the longest fault
-			since -= 12 * time.Second
+		if c.holdfast.missedSentinel(s, since) { // holdfast has only its list of replicas from before that
+			since -= longestSentinelFault
 			break
 		}
 	}

@@ -13,7 +13,6 @@ import (
 
 // The world's checks judge the errors, waits and closes of these scenarios.
 
-func requireLogins(s *settings)     { s.logins = true }
 func requireOneReplica(s *settings) { s.minReplicas, s.sentinel.ConvertAfter = 1, time.Hour }
 
 func TestCommandHasOneDeadline(t *testing.T) {
@@ -76,7 +75,7 @@ func TestRefusedLoginKeepsConnections(t *testing.T) {
 		c.do(c.login, c.subscribe)
 		s.first.SetUser(holdfastUser, s.passwords[holdfastUser])
 		s.net.Sleep(3 * time.Second)
-	}, requireLogins)
+	}, withLogins)
 }
 
 func TestExpiredCommandKeepsSubscription(t *testing.T) {
@@ -127,14 +126,14 @@ func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
 func TestUnseenRestartKeepsClient(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
 		s.restartUnseen(func(c *checkedConn) { c.do(c.get) })
-	}, requireLogins)
+	}, withLogins)
 }
 
 func TestUnseenRestartKeepsScripts(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		c := s.restartUnseen(func(c *checkedConn) { c.do(c.script, c.script, c.script) })
 		c.do(c.script, c.script, c.script)
-	}, requireLogins)
+	}, withLogins)
 }
 
 func TestCommandBehindOwnCommandExpires(t *testing.T) {
@@ -207,7 +206,7 @@ func TestRefusedLoginDelaysOnlyItsClients(t *testing.T) {
 			c := s.dialChecked(0, 0)
 			c.do(c.login, c.get)
 		}
-	}, requireLogins, func(s *settings) { s.listeners = append(s.listeners, "trust: true") })
+	}, withLogins, func(s *settings) { s.listeners = append(s.listeners, "trust: true") })
 }
 
 func TestRefusedPopOfDepartedClientIsDropped(t *testing.T) {

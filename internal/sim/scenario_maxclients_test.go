@@ -115,7 +115,7 @@ func TestFullMasterTakesConnectionOfBusyClient(t *testing.T) {
 }
 
 // A subscription must not be confirmed on a connection that is about to be closed.
-func TestFullMasterRepeatsUnconfirmedSubscription(t *testing.T) {
+func TestFullMasterLeavesNoSubscriberWithoutConnection(t *testing.T) {
 	for delay := time.Duration(0); delay < 10*ms; delay += ms / 2 {
 		runScenario(t, config.Shared, func(s *scenario) {
 			c := s.dial()
