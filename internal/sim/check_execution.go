@@ -80,7 +80,7 @@ func (w *world) judgeRepetition(cmd *command) verdict {
 
 // mayRepeat reports whether cmd is the documented exception: a blocking command that waits again.
 func (cmd *command) mayRepeat() bool {
-	return cmd.kind == kindPop && cmd.client.holdfast.current.cfg.Failover.ReissueBlocking && cmd.sends > 1
+	return cmd.kind == kindPop && cmd.client.holdfast.current.cfg.Failover.ReissueBlocking && len(cmd.attempts) > 1
 }
 
 // applied returns how often a write has had an effect.
@@ -116,7 +116,7 @@ func (w *world) watchAbandoned(c *client) {
 			return
 		}
 		for _, cmd := range commands {
-			cmd.abandoned = cmd.sends == 0
+			cmd.abandoned = len(cmd.attempts) == 0
 		}
 	})
 }

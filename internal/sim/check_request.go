@@ -171,6 +171,6 @@ func (w *world) notePause(args []string) {
 	if len(args) == 3 && args[0] == "CLIENT" && args[1] == "PAUSE" {
 		millis, _ := strconv.Atoi(args[2])
 		w.count("pauses of a restarted master")
-		w.disturb(writesPaused)(time.Duration(millis)*ms + time.Second)
+		w.disturb(unsettled)(time.Duration(millis)*ms + time.Second)
 	}
 }

@@ -25,8 +25,8 @@ const (
 // write only while its client wants it.
 func (w *world) checkSend(p *process, cmd *command, to *node) {
 	c, now := cmd.client, w.net.Now()
-	if cmd.sends > maxQuickSends+int((now-cmd.firstSentAt)/(10*ms)) {
-		w.violate("resend-rate", "%v has been sent %d times in %v", cmd, cmd.sends, now-cmd.firstSentAt)
+	if resends, d := len(cmd.attempts)-1, now-cmd.attempts[0].at; resends > maxQuickSends+int(d/(10*ms)) {
+		w.violate("resend-rate", "%v has been sent again %d times in %v", cmd, resends, d)
 	}
 	w.checkNotOutdated(p, cmd, to)
 	v := p.view()

@@ -104,7 +104,7 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 	paused := slices.ContainsFunc(n.periods, func(d period) bool {
 		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
 	})
-	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && w.killsSince(a.at) == 0
+	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at)
 	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
 }
 

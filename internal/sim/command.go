@@ -3,14 +3,12 @@
 package sim
 
 import (
-	"bytes"
 	"fmt"
 	"strconv"
 	"strings"
 	"time"
 
 	"holdfast/internal/sim/redismodel"
-	"holdfast/internal/sim/simnet"
 )
 
 // Every command that reads or writes data contains a token, #ID#, in an argument that has no other
@@ -71,8 +69,6 @@ type command struct {
 
 	end                 int           // number of bytes that the client has sent up to its end
 	issuedAt, writtenAt time.Duration // when the client began and finished sending it; writtenAt is never until then
-	firstSentAt         time.Duration // when holdfast first sent it
-	sends               int           // to any node
 	abandoned           bool          // its client left while it was held
 	confirmed           bool          // its reply says that replicas have it
 	runs                []*execution
@@ -175,61 +171,4 @@ func (w *world) onExecute(e *redismodel.Execution) {
 	if w.afterExecution != nil {
 		w.afterExecution(cmd, run)
 	}
-}
-
-// tokenScanner finds the tokens in a stream that arrives in pieces.
-type tokenScanner struct {
-	inToken bool
-	id      int
-	repeats int // how many more tokens belong to the current MSET
-}
-
-func (s *tokenScanner) scan(b []byte, found func(id int)) {
-	for len(b) > 0 {
-		switch {
-		case !s.inToken:
-			_, b, s.inToken = bytes.Cut(b, []byte("#"))
-			s.id = 0
-			continue
-		case '0' <= b[0] && b[0] <= '9':
-			s.id = 10*s.id + int(b[0]-'0')
-		default:
-			if s.inToken = false; b[0] == '#' {
-				found(s.id)
-			}
-		}
-		b = b[1:]
-	}
-}
-
-// onLoopWrite records which commands holdfast sends to a node.
-func (w *world) onLoopWrite(p *process, s *simnet.Socket, b []byte) {
-	to := s.RemoteAddr()
-	if to.Port() != redisPort {
-		return
-	}
-	from := s.LocalAddr()
-	if w.scanners[from] == nil {
-		w.scanners[from] = &tokenScanner{}
-	}
-	scanner := w.scanners[from]
-	scanner.scan(b, func(id int) {
-		if scanner.repeats--; scanner.repeats >= 0 || id >= len(w.commands) {
-			return
-		}
-		if cmd := w.commands[id]; cmd.writes() {
-			scanner.repeats = len(cmd.keys) - 1
-		}
-		cmd, n := w.commands[id], w.findNode(func(n *node) bool { return n.Host.IP == to.Addr() })
-		if w.net.Tracing() {
-			w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, from.Port())
-		}
-		w.checkSend(p, cmd, n)
-		if cmd.sends++; cmd.sends == 1 {
-			cmd.firstSentAt = w.net.Now()
-		}
-		if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
-			cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
-		}
-	})
 }

@@ -30,7 +30,7 @@ func (w *world) killHoldfast(h *holdfast, d time.Duration) bool {
 	}
 	p.sim.Kill()
 	w.net.Go(p.stop) // its goroutines can no longer reach anything
-	end := w.disturb(holdfastDown)
+	end := w.disturb(unsettled)
 	w.net.After(d, func() {
 		h.processes = slices.DeleteFunc(h.processes, func(other *process) bool { return other == p })
 		w.startProcess(h)
@@ -45,7 +45,7 @@ func (w *world) killHoldfast(h *holdfast, d time.Duration) bool {
 func (w *world) allowStart(p *process) {
 	informed := func() bool { return p.firstMaster != "" || !w.disturbed(eventsLost|partitioned, w.net.Now()) }
 	if !informed() {
-		w.disturbUntil(holdfastDown, informed)
+		w.disturbUntil(informed)
 	}
 }
 

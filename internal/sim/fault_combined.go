@@ -16,7 +16,7 @@ func (w *world) injectPausedFailover() bool {
 	}
 	w.net.Logf("fault", "pause the writes of %s for %v", n.Host.Name, d)
 	n.PauseWrites(d)
-	w.nodeFault(n, writesPaused, d, func() {})
+	w.nodeFault(n, unsettled, d, func() {})
 	w.hurryClients(200 * ms)
 	w.net.After(100*ms, w.startFailover)
 	return true

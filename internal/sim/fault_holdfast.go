@@ -33,7 +33,7 @@ func (w *world) injectPasswordChange() bool {
 	if !w.logins {
 		return false
 	}
-	user, end := simnet.Pick(w.rand, holdfastUser, "alice", "bob"), w.disturb(passwordChanged)
+	user, end := simnet.Pick(w.rand, holdfastUser, "alice", "bob"), w.disturb(unsettled)
 	w.net.Logf("fault", "the password of %s changes", user)
 	w.setPassword(user)
 	var update func()

@@ -30,7 +30,7 @@ func (w *world) injectConnKill() bool {
 		w.net.Logf("fault", "%v closes the connection from %v", c.Socket.LocalAddr(), c.Socket.RemoteAddr())
 		c.Kill()
 	}
-	w.disturb(connsKilled)(time.Second)
+	w.disturb(killed)(time.Second)
 	return true
 }
 
@@ -43,7 +43,7 @@ func (w *world) injectLostReply() bool {
 		}
 		w.afterExecution = nil
 		w.net.Logf("fault", "%s closes the connection of %s", run.node.Host.Name, cmd.token())
-		w.disturb(connsKilled)(time.Second)
+		w.disturb(killed)(time.Second)
 		delay := w.rand.Between(0, 4*w.network.Latency)
 		if len(run.Reply) < 1<<10 {
 			delay = 0
@@ -67,7 +67,7 @@ func (w *world) injectHalfReply() bool {
 		w.afterExecution = nil
 		w.net.After(w.rand.Between(4*w.network.Latency, 20*w.network.Latency), func() {
 			w.net.Logf("fault", "%s closes the connection of %s", run.node.Host.Name, cmd.token())
-			w.disturb(connsKilled)(time.Second)
+			w.disturb(killed)(time.Second)
 			run.Conn.Kill()
 		})
 	}

@@ -52,10 +52,7 @@ func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
 	if n.killedAt-n.StartedAt() < recoveryTime { // its id changes with its first replica, and holdfast may have missed that
 		n.killedWithIDs = [2]string{}
 	}
-	w.nodeFault(n, nodeKilled, d, func() {
-		if data != redismodel.AppendOnly {
-			w.disturb(dataReset)(0)
-		}
+	w.nodeFault(n, killed, d, func() {
 		n.term++
 		n.restartedInTerm = n.term
 		n.Start(data)
@@ -86,13 +83,9 @@ func (w *world) injectFreeze(n *node, d time.Duration) bool {
 	if n.faulty {
 		return false
 	}
-	c := replicaFrozen
-	if n.IsMaster() {
-		c = masterFrozen
-	}
 	w.net.Logf("fault", "freeze %s for %v", n.Host.Name, d)
 	n.Freeze()
-	w.nodeFault(n, c, d, n.Thaw)
+	w.nodeFault(n, unsettled, d, n.Thaw)
 	return true
 }
 
@@ -103,7 +96,7 @@ func (w *world) injectPause() bool {
 	}
 	w.net.Logf("fault", "pause the writes of %s for %v", n.Host.Name, d)
 	n.PauseWrites(d)
-	w.nodeFault(n, writesPaused, d, func() {})
+	w.nodeFault(n, unsettled, d, func() {})
 	return true
 }
 
@@ -114,7 +107,7 @@ func (w *world) injectSlowScript() bool {
 	}
 	w.net.Logf("fault", "a script blocks %s for %v", n.Host.Name, d)
 	w.sendDirectly(n, respclient.Request("EVAL", redismodel.ScriptSlowSet, "1", "slow", "v", strconv.FormatInt(d.Milliseconds(), 10)))
-	w.nodeFault(n, writesPaused, d+10*ms, func() {})
+	w.nodeFault(n, unsettled, d+10*ms, func() {})
 	return true
 }
 
@@ -125,7 +118,7 @@ func (w *world) injectDemotion() bool {
 	}
 	w.net.Logf("fault", "make %s a replica of %s for %v", n.Host.Name, other.Host.Name, d)
 	n.ReplicaOf(other.Addr())
-	w.nodeFault(n, demotedByHand, d, func() {
+	w.nodeFault(n, unsettled, d, func() {
 		if w.master() == n && w.cluster.Current() == nil {
 			n.ReplicaOf("")
 		}
@@ -141,7 +134,7 @@ func (w *world) injectMaxClients() bool {
 	limit := max(1, len(n.Conns())+w.rand.IntN(3))
 	w.net.Logf("fault", "maxclients of %s is %d for %v", n.Host.Name, limit, d)
 	n.SetConfig("maxclients", strconv.Itoa(limit))
-	w.nodeFault(n, nodeFull, d, func() { n.SetConfig("maxclients", "10000") })
+	w.nodeFault(n, unsettled, d, func() { n.SetConfig("maxclients", "10000") })
 	return true
 }
 
@@ -213,7 +206,7 @@ func (w *world) injectFullSync() bool {
 	}
 	w.net.Logf("fault", "make %s need a full sync", replica.Host.Name)
 	w.hurryClients(time.Second)
-	end := w.disturb(connsKilled)
+	end := w.disturb(killed)
 	master.SetConfig("repl-backlog-size", "1")
 	w.net.After(300*ms, func() { w.sendDirectly(master, respclient.Request("CLIENT", "KILL", "TYPE", "replica")) })
 	w.net.After(time.Second, func() {
@@ -249,8 +242,8 @@ func (w *world) injectFullMaster() bool {
 			c.Kill()
 		}
 	}
-	w.disturb(connsKilled)(time.Second)
+	w.disturb(killed)(time.Second)
 	n.SetConfig("maxclients", strconv.Itoa(max(1, len(n.Conns()))))
-	w.nodeFault(n, nodeFull, d, func() { n.SetConfig("maxclients", "10000") })
+	w.nodeFault(n, unsettled, d, func() { n.SetConfig("maxclients", "10000") })
 	return true
 }

@@ -113,7 +113,7 @@ func (w *world) recordRequests(p *process, s *simnet.Socket, b []byte) {
 		}
 		if i := strings.IndexByte(start, '#'); i >= 0 && u.partial.owners == 0 {
 			if cmd := w.commandOf(start[i:]); cmd != nil {
-				cmd.attempts, u.partial.owners, u.user = append(cmd.attempts, u.partial), 1, cmd.client
+				w.recordAttempt(p, cmd, u.partial)
 			}
 		}
 		return u.partial
@@ -126,6 +126,20 @@ func (w *world) recordRequests(p *process, s *simnet.Socket, b []byte) {
 	})
 	if rest := u.requests.rest; len(rest) > 0 {
 		record(string(rest[:min(len(rest), tokenRange)]))
+	}
+}
+
+// recordAttempt records and checks an attempt when p writes its token. In a reload, another process
+// may have begun it.
+func (w *world) recordAttempt(p *process, cmd *command, a *attempt) {
+	n := a.node
+	cmd.attempts, a.owners, a.user = append(cmd.attempts, a), 1, cmd.client
+	if w.net.Tracing() {
+		w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, a.LocalAddr().Port())
+	}
+	w.checkSend(p, cmd, n)
+	if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
+		cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
 	}
 }
 

@@ -34,7 +34,7 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	f, r := w.lastFailover(func(f *failover) bool { return f.Failover == model }), w.requestOf(model)
 	if f == nil {
 		f = &failover{Failover: model, w: w, electedAt: now, promotedAt: never, switchedAt: never, endedAt: never, oldTerm: model.Old.(*node).term,
-			knownAt: slices.Repeat([]time.Duration{never}, len(w.sentinels)), notices: map[*process]*notice{}, end: w.disturb(failingOver)}
+			knownAt: slices.Repeat([]time.Duration{never}, len(w.sentinels)), notices: map[*process]*notice{}, end: w.disturb(unsettled)}
 		f.afterReset = len(w.sentinels) > 1 && !slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
 			return !s.LackedReplicas(now - 2*w.sentinel.Period - probeTime)
 		})

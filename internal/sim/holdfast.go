@@ -103,7 +103,6 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) {
 		w.recordRequests(p, s, b)
-		w.onLoopWrite(p, s, b)
 	}
 	p.sentAt, p.served = map[string]time.Duration{}, map[nodeTerm]bool{}
 	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) {

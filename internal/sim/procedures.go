@@ -127,13 +127,13 @@ func (w *world) injectNoMaster() bool {
 		n.ReplicaOf(other.Addr())
 		n.KillClients()
 	})
-	w.disturbUntil(demotedByHand, func() bool { return w.master().IsMaster() })
+	w.disturbUntil(func() bool { return w.master().IsMaster() })
 	return true
 }
 
-// disturbUntil records that a cause applies until a second after over returns true.
-func (w *world) disturbUntil(c cause, over func() bool) {
-	end := w.disturb(c)
+// disturbUntil records a disturbance until a second after over returns true.
+func (w *world) disturbUntil(over func() bool) {
+	end := w.disturb(unsettled)
 	w.poll(func() bool {
 		done := over()
 		if done {

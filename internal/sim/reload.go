@@ -26,7 +26,7 @@ func (w *world) reload(h *holdfast, loops int) bool {
 		return false
 	}
 	h.reloading = true
-	old, successor, end := h.current, w.newProcess(h, loops), w.disturb(reloading)
+	old, successor := h.current, w.newProcess(h, loops)
 	maps.Copy(successor.served, old.served)
 	w.net.Logf(old.name, "reload: starting %s with %d loops", successor.name, loops)
 	w.net.Go(func() {
@@ -39,7 +39,6 @@ func (w *world) reload(h *holdfast, loops int) bool {
 				w.count("reloads")
 				w.allowStart(successor)
 			}
-			end(2 * time.Second)
 		})
 		if !ok {
 			successor.stop()

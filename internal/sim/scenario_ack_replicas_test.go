@@ -24,7 +24,6 @@ const (
 func TestDistantReplicaConfirms(t *testing.T) {
 	const lag = 400 * ms
 	runInBothModes(t, func(s *scenario) {
-		s.disturb(lagging)
 		s.second.SetLag(lag)
 		c, limited := s.dial(), s.dialListener(1)
 		for range 10 {
@@ -85,7 +84,6 @@ func TestStoppedReplicaCausesNoError(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBothModes(t, func(s *scenario) {
 				c := s.dial()
-				s.disturb(nodeKilled)
 				for i := range 300 {
 					switch i {
 					case 10:
@@ -110,7 +108,6 @@ func TestReplicaThatIsCutOff(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runScenario(t, config.Shared, func(s *scenario) {
 				c := s.dial()
-				s.disturb(partitioned)
 				s.net.Partition(s.first.Host, s.nodes[2].Host)
 				c.doExpect("SET k 1", unconfirmedWrite)
 				for s.net.Sleep(4 * time.Second); s.net.Now() < 20*time.Second; s.net.Sleep(time.Second) {
@@ -129,7 +126,6 @@ func TestAllWaitsForReplicaThatMayHaveBeenPromoted(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		c := s.dial()
 		c.doExpect("SET k 0", replyOK)
-		s.disturb(partitioned | eventsLost)
 		s.net.Partition(s.holdfasts[0].host, s.sentinels[0].Host)
 		s.net.Partition(s.nodes[2].Host, s.sentinels[0].Host) // or it would be demoted again
 		s.nodes[2].ReplicaOf("")
@@ -146,7 +142,6 @@ func (s *scenario) failOverWithoutReplica(whileFenced func()) {
 	s.fenceMaster()
 	whileFenced()
 	s.net.Sleep(tick)
-	s.disturb(masterFrozen)
 	s.first.Freeze()
 	s.finishFailover()
 }
@@ -238,7 +233,6 @@ func TestOptionalWaitForReplicasEndsWithoutError(t *testing.T) {
 					want = "-NOREPLICAS Not enough good replicas"
 				}
 				s.failOverWithoutReplica(func() {
-					s.disturb(nodeKilled)
 					other.Kill()
 					other.Start(redismodel.Empty)
 					c.sendRaw(respclient.Request("EVAL", redismodel.ScriptSet, "1", "n", "1"))
@@ -258,12 +252,10 @@ func TestContinueWaitsOnlyForExpectedReplicas(t *testing.T) {
 			c := s.dial()
 			s.fenceMaster()
 			if nodes == 3 { // it needs a full copy from the new master
-				s.disturb(nodeKilled)
 				s.nodes[2].Kill()
 				s.nodes[2].Start(redismodel.Empty)
 				s.net.Sleep(2 * time.Second)
 			}
-			s.disturb(masterFrozen)
 			s.first.Freeze()
 			s.finishFailover()
 			start := s.net.Now()
@@ -329,7 +321,6 @@ func TestStrongRepliesWaitForReplicas(t *testing.T) {
 func TestStrongReadOfLostWriteFails(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c := s.dial()
-		s.disturb(partitioned)
 		s.net.Partition(s.first.Host, s.second.Host)
 		s.onNode(s.first, "SET k lost")
 		c.send("GET k")

@@ -12,7 +12,6 @@ import (
 
 // freezeReplica freezes the second node.
 func (s *scenario) freezeReplica() {
-	s.disturb(replicaFrozen)
 	s.second.Freeze()
 }
 

@@ -44,7 +44,6 @@ func TestUnansweredWriteClosesClient(t *testing.T) {
 		toNew := s.watchCommands(s.second, "SET", "INCR", "EXEC")
 		conns := s.dialMany(4)
 		first, behindRead, transaction, reader := conns[0], conns[1], conns[2], conns[3]
-		s.disturb(masterFrozen)
 		s.first.Freeze()
 		first.send("INCR k")
 		behindRead.send("GET k", "INCR k")
@@ -113,7 +112,6 @@ func TestUnconfirmedReadDoesNotCloseClient(t *testing.T) {
 func TestReplicaClientsAreClosedIfNoReplicaIsLeft(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		killServing := func() {
-			s.disturb(nodeKilled)
 			s.nodes[slices.IndexFunc(s.nodes, func(n *node) bool { return n.Addr() == s.replicaView().Master })].Kill()
 		}
 		conns := s.dialMany(2)

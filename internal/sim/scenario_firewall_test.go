@@ -9,7 +9,6 @@ import (
 
 // loseFirewallState drops all packets of the clients' connections to n. New connections work.
 func (s *scenario) loseFirewallState(n *node) {
-	s.disturb(partitioned)
 	for _, c := range n.Conns() {
 		c.Socket.Blackhole()
 	}

@@ -24,7 +24,6 @@ func message(text string) string {
 // breakLink publishes a message while the second node has no link to the master.
 func (s *scenario) breakLink(text string) {
 	s.t.Helper()
-	s.disturb(partitioned)
 	s.net.Partition(s.first.Host, s.second.Host)
 	s.onNode(s.first, "CLIENT KILL TYPE replica")
 	s.onNode(s.first, "PUBLISH ch "+text)
@@ -91,7 +90,6 @@ func TestLostReplicaClosesSubscriber(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c := s.dialSubscriber()
 		serving, _ := s.servingReplica()
-		s.disturb(nodeKilled)
 		serving.Kill()
 		c.expectClosed()
 		s.expectClosedFor("missed_messages", 1)
@@ -103,8 +101,6 @@ func TestPromotedReplicaStopsServingWhileOtherHangs(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		serving, other := s.servingReplica()
 		c := s.dialMany(1)[0]
-		s.disturb(replicaFrozen)
-		s.disturb(demotedByHand)
 		other.Freeze()
 		serving.ReplicaOf("")
 		s.net.Sleep(500 * ms)
@@ -115,7 +111,6 @@ func TestPromotedReplicaStopsServingWhileOtherHangs(t *testing.T) {
 // A client that logs in itself has a connection whose role holdfast could not query.
 func TestPromotedReplicaGetsNoNewClient(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
-		s.disturb(demotedByHand)
 		s.second.ReplicaOf("")
 		s.dial().doExpect("HELLO 3 AUTH "+holdfastUser+" "+s.passwords[holdfastUser], "-MASTERDOWN no ")
 	}, replicaRole, withMaxWait(shortWait), func(s *settings) { s.logins, s.sentinel.ConvertAfter = true, time.Hour })

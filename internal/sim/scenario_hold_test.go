@@ -76,7 +76,6 @@ func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c := s.dial()
 		c.doExpect("SET a 0", replyOK)
-		s.disturb(masterFrozen)
 		s.first.Freeze()
 		c.send("INCR k")
 		s.fenceMaster()
@@ -92,7 +91,6 @@ func TestHeldCommandAfterUnansweredOneExpires(t *testing.T) {
 // Clients are also held if there has been no master since startup.
 func TestClientsAreHeldBeforeFirstMaster(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
-		s.disturb(demotedByHand)
 		s.first.ReplicaOf(s.second.Addr())
 		late := s.newHoldfast(s.net.AddHost("late", "10.0.3.9"))
 		s.holdfasts = append(s.holdfasts, late)
@@ -253,7 +251,6 @@ func TestBlockedClientsReconnectBeforeWriters(t *testing.T) {
 	for name, loseMaster := range map[string]func(*scenario){
 		"still running": func(*scenario) {},
 		"demoted": func(s *scenario) {
-			s.disturb(demotedByHand)
 			s.first.ReplicaOf(s.second.Addr())
 		},
 		"killed": (*scenario).killMaster,

@@ -23,7 +23,7 @@ func TestCommandHasOneDeadline(t *testing.T) {
 		s.net.Sleep(1500 * ms)
 		s.second.PauseWrites(time.Second)
 		s.finishFailover()
-		s.await("the command to be sent", func() bool { return sent[0].sends > 0 })
+		s.await("the command to be sent", func() bool { return len(sent[0].attempts) > 0 })
 		s.second.Kill()
 		c.do()
 	}, withMaxWait(2*time.Second))

@@ -14,7 +14,6 @@ import (
 
 // fillNode makes n refuse connections while it has the given number.
 func (s *scenario) fillNode(n *node, conns int) {
-	s.disturb(nodeFull)
 	n.SetConfig("maxclients", strconv.Itoa(conns))
 }
 

@@ -49,7 +49,6 @@ func TestSubscriberGetsEachMessageThroughFailoverAndReload(t *testing.T) {
 
 func TestFullOldMasterDoesNotDelaySubscribers(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
-		s.disturb(nodeFull)
 		subscriber, publisher := s.dialPubSub()
 		idle := s.dial() // holdfast takes its slot, and not the subscriber's
 		idle.doExpect("WATCH k", replyOK)
@@ -70,7 +69,6 @@ func TestKilledSubscriberIsClosedSoonAfterFailover(t *testing.T) {
 		s.fenceMaster()
 		s.finishFailover()
 		publisher.publishFor(time.Second)
-		s.disturb(connsKilled)
 		for _, c := range s.second.Conns() {
 			if c.Subscribed() {
 				c.Kill()
@@ -99,7 +97,6 @@ func TestSubscriberGetsHeldMessageAfterSlowReconnect(t *testing.T) {
 		publisher.send(publisher.publish)
 		s.paused.Paused = false
 		s.await("the new master", func() bool { return s.view().Serving() })
-		s.disturb(partitioned)
 		s.net.Partition(s.holdfasts[0].host, s.second.Host) // drops the subscriber's SYN
 		s.net.After(100*ms, s.net.Heal)
 		publisher.publishFor(2 * time.Second)
@@ -123,7 +120,6 @@ func TestDisconnectedSubscriberIsClosedWithEarlyRelease(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		subscriber, publisher := s.dialPubSub()
 		s.net.Sleep(5 * time.Second)
-		s.disturb(partitioned)
 		s.net.Partition(s.holdfasts[0].host, s.first.Host)
 		s.net.After(2*time.Second, s.net.Heal)
 		for _, c := range s.first.Conns() {

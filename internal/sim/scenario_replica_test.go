@@ -81,7 +81,6 @@ func (s *scenario) keepReading(c *scriptedConn) {
 
 // getAheadOfReplica stops replication, and lets c see a write that the only replica lacks.
 func (s *scenario) getAheadOfReplica(c *scriptedConn) {
-	s.disturb(lagging)
 	s.net.Partition(s.first.Host, s.second.Host)
 	c.doExpect("SET k new", replyOK)
 	c.doExpect("GET k", bulkReply("new"))
@@ -99,7 +98,6 @@ func (s *scenario) expectWaiting() {
 // Sentinel reports it.
 func TestEmptyReplicaServesNoReads(t *testing.T) {
 	runWithReplicaReader(t, "shared dedicated tunnel spread session eventual", func(s *scenario, c *scriptedConn) {
-		s.disturb(nodeKilled)
 		s.net.Partition(s.sentinels[0].Host, s.second.Host)
 		s.second.Kill()
 		s.second.Start(redismodel.Empty)
@@ -115,7 +113,6 @@ func TestEmptyReplicaServesNoReads(t *testing.T) {
 func TestReplicaOfAnotherMasterServesNoReads(t *testing.T) {
 	runWithReplicaReader(t, "shared spread eventual", func(s *scenario, _ *scriptedConn) {
 		other := s.nodes[2]
-		s.disturb(demotedByHand)
 		other.ReplicaOf("")
 		s.net.Sleep(5 * time.Second)
 		s.onNode(other, "DEL k")

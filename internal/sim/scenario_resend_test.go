@@ -47,7 +47,6 @@ func TestReloadPassesOnOutdatedCommandTable(t *testing.T) {
 		s.first.Start(redismodel.AppendOnly)
 		s.awaitServing(s.first)
 		s.first.SetConfig("busy-reply-threshold", "100")
-		s.disturb(writesPaused)
 		s.sendDirectly(s.first, respclient.Request("EVAL", redismodel.ScriptSlowSet, "1", "slow", "v", "400"))
 		s.net.Sleep(200 * ms)
 		s.dial().doExpect("GET k", "-BUSY ") // so the restarted node's table is not loaded
@@ -62,7 +61,6 @@ func TestWaitHidesErrorOfDemotedMaster(t *testing.T) {
 		c := s.dial()
 		c.doExpect("SET k v", replyOK)
 		c.doExpect("WAIT 1 100", intReply(1))
-		s.disturb(demotedByHand)
 		s.first.ReplicaOf(s.second.Addr())
 		c.doExpect("WAIT 1 100", intReply(0))
 	})

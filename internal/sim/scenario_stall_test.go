@@ -81,7 +81,6 @@ func TestLargePipelinesAreNotRerouted(t *testing.T) {
 // are still served, and holdfast reports why the others are not.
 func TestSharedUpstreamHasPriorityAtMaxClients(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
-		s.disturb(nodeFull)
 		s.first.SetConfig("maxclients", "20")
 		for _, pinCommand := range []string{"WATCH k", "SUBSCRIBE ch", "BLPOP nothing 0"} {
 			var pinned []*scriptedConn

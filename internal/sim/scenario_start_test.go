@@ -50,7 +50,6 @@ func (s *scenario) isolate(nodes int) {
 			rest = append(rest, n.Host)
 		}
 	}
-	s.disturb(partitioned)
 	for _, a := range side {
 		for _, b := range rest {
 			s.net.Partition(a, b)

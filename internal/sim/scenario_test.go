@@ -170,7 +170,6 @@ func (s *scenario) awaitServing(n *node) {
 // killMaster kills the first node, and waits until holdfast has noticed.
 func (s *scenario) killMaster() {
 	s.t.Helper()
-	s.disturb(nodeKilled)
 	s.first.Kill()
 	s.awaitView("not serving", func(v *sentinel.View) bool { return !v.Serving() })
 }

@@ -63,7 +63,6 @@ func TestCrashedMasterIsNotServedUntilReelected(t *testing.T) {
 func TestFrozenMasterIsNotServedAfterFailover(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		before := s.view()
-		s.disturb(masterFrozen)
 		s.first.Freeze()
 		s.await("a new View", func() bool { return s.view() != before })
 		s.require(!s.view().Serving(), "View = %+v, want not serving", s.view())

@@ -21,7 +21,6 @@ func TestCommandWaitsOnceForFullMaster(t *testing.T) {
 		start := s.net.Now()
 		c.sendRaw(set[:10])
 		c.expectNoReply(tick)
-		s.disturb(nodeFull)
 		s.dialAddress(s.first.Addr()).doExpect("PING", "+PONG")
 		s.first.SetConfig("maxclients", "1")
 		s.abortFailover()
@@ -38,8 +37,6 @@ func TestWaitBeginsWhileClosedConnectionIsChecked(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
 		c := s.dial()
 		c.doExpect("GET k", "$-1")
-		s.disturb(connsKilled)
-		s.disturb(replicaFrozen)
 		s.second.KillClients()
 		s.second.Freeze()
 		c.expectNoReply(tick)
@@ -57,7 +54,6 @@ func TestLocalReplyEndsWait(t *testing.T) {
 		c := s.dial()
 		c.doExpect("AUTH secret", replyOK)
 		c.doExpect("SET k 1", replyOK)
-		s.disturb(masterFrozen)
 		s.first.Freeze()
 		c.send("RESET", "AUTH secret")
 		s.fenceMaster()
@@ -75,7 +71,6 @@ func TestRoleCheckDoesNotShortenWait(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c := s.dial()
 		s.net.Sleep(100 * ms)
-		s.disturb(masterFrozen)
 		p := s.process().sim
 		next := p.OnWrite
 		p.OnWrite = func(socket *simnet.Socket, b []byte) {
@@ -103,7 +98,6 @@ func TestBlockingCommandDoesNotWaitForLabel(t *testing.T) {
 		first, second := s.dial(), s.dial()
 		second.doExpect("CLIENT SETNAME second", replyOK)
 		first.doExpect("BLPOP queue 0.01", "*-1") // leaves a spare
-		s.disturb(masterFrozen)
 		s.first.Freeze()
 		sent, onWrite := false, s.process().sim.OnWrite
 		s.process().sim.OnWrite = func(socket *simnet.Socket, b []byte) {

@@ -34,7 +34,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 		return nil
 	}
 	w.net.Logf("fault", "holdfast switchover on %s, late demotion: %t", p.name, lateDemotion)
-	s, end := &switchover{lateDemotion: lateDemotion, startedAt: w.net.Now()}, w.disturb(failingOver)
+	s, end := &switchover{lateDemotion: lateDemotion, startedAt: w.net.Now()}, w.disturb(unsettled)
 	p.switchover = s
 	w.watchFullCopies(p, s)
 	w.net.Go(func() {

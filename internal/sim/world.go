@@ -4,7 +4,6 @@ package sim
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strconv"
 	"time"
@@ -42,7 +41,6 @@ type world struct {
 	applications []*application
 	clients      map[string]*client // by local address
 	commands     []*command         // by id
-	scanners     map[netip.AddrPort]*tokenScanner
 	executions   int
 	writes       map[string][]*command // by database and key, in the order of their execution
 	acked        newestWrites          // through any holdfast
@@ -86,7 +84,7 @@ type nodeTerm struct {
 
 func newWorld(n *simnet.Net, s settings) *world {
 	w := &world{settings: s, net: n, rand: n.Rand("world"), result: Result{Seed: s.network.Seed, Counts: map[string]int{"failovers": 0, "replies": 0}},
-		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}, scanners: map[netip.AddrPort]*tokenScanner{}}
+		apps: n.AddHost("apps", "10.0.0.1"), passwords: map[string]string{}, clients: map[string]*client{}}
 	w.writes, w.acked = map[string][]*command{}, newestWrites{}
 	w.disturbances.net, w.aloneSince = n, never
 	n.OnMisuse = func(text string) { w.violate("system-calls", "%s", text) }
