@@ -1,6 +1,9 @@
 package sentinel
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // With release: promoted, a new master is served before any Sentinel's configuration names it. For
 // up to a second, only the failover leader knows about it. If the leader dies or aborts before it
@@ -12,12 +15,17 @@ import "fmt"
 type failoverLeader struct {
 	id      string // "" if no announcement is pending
 	failure string // why it will not announce the master, if known
+
+	replaced masterConfig // the accepted configuration before the promotion
 }
 
 // clearLeaderIfAnnounced stops waiting for the leader once any Sentinel's configuration names the
-// master.
+// master. Its epoch may be older than the leader's, if two leaders have selected the same replica.
 func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
-	if m.leader.id != "" && t.votesFor(m.addr, m.epoch) > 0 {
+	announces := func(r report) bool {
+		return r.addr == m.addr && r.epoch <= m.epoch && (r.epoch > m.leader.replaced.epoch || r.hasConfig(m.leader.replaced))
+	}
+	if m.leader.id != "" && slices.ContainsFunc(t.reachable, announces) {
 		m.leader = failoverLeader{}
 	}
 }
