@@ -51,7 +51,7 @@ func (in *clientInput) unparsedChunks() [][]byte {
 
 // hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
-	return s.in.hasUnparsed() || s.in.backlog.len() > 0 || s.pending != nil && len(s.pending.Unsent()) > 0
+	return s.in.hasUnparsed() || s.in.backlog.len() > 0 || s.pending.HasUnsentClientCommand()
 }
 
 // readClient is like readFrom, but reads the client's backlog before its socket.

@@ -217,15 +217,7 @@ func TestPartlySentCommandExpires(t *testing.T) {
 			}
 			setMaxWait(time.Millisecond) // only now, because filling the socket may take any time
 			eventually(t, "all commands that are not fully written to expire", func() bool {
-				held := 0
-				env.runOnLoop(env.proxy.loops[0], func(l *loop) {
-					for s := range l.allSessions() {
-						if s.isHolding() && !s.pending.CurrentFullySent() {
-							held++
-						}
-					}
-				})
-				return env.numPartlySent() == 0 && held == 0
+				return env.numPartlySent() == 0 && env.proxy.Stats().Masters[0].Waiting == 0
 			})
 			setMaxWait(time.Hour)
 			switch outcome {

@@ -76,6 +76,22 @@ func (q *Queue) HasOnlyInternal() bool {
 // Unsent returns the bytes that have yet to be written to the upstream.
 func (q *Queue) Unsent() []byte { return q.log[q.sentOff:] }
 
+// HasUnsentClientCommand reports whether Unsent contains more than internal commands. q may be nil.
+func (q *Queue) HasUnsentClientCommand() bool {
+	if q == nil {
+		return false
+	}
+	unsent := len(q.Unsent())
+	for i := len(q.entries) - 1; unsent > 0 && i >= q.head; i-- {
+		e := &q.entries[i]
+		if e.size > 0 && !e.IsInternal() {
+			break
+		}
+		unsent -= int(e.size)
+	}
+	return unsent > 0
+}
+
 // Push appends an entry and its bytes. cmd is nil for a synthetic reply.
 func (q *Queue) Push(e Entry, cmd []byte) {
 	e.size = uint32(len(cmd))
