@@ -20,6 +20,7 @@ func (w *world) checkClose(c *client, reason string) {
 	w.recordConditions()
 	if c.complete > 0 {
 		w.checkWait(c.pending[0])
+		c.pending[0].recordGivenUp()
 	}
 	w.report(w.judgeClose(c, reason), "close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
 }

@@ -17,8 +17,11 @@ func (w *world) checkError(cmd *command, frame string) {
 	w.count("errors " + code)
 	w.recordConditions()
 	if cmd.failure = frame; code == "MASTERDOWN" {
-		c.expiredAt = w.net.Now()
+		if c.expiredAt = w.net.Now(); cmd.large && cmd.writes() {
+			c.largeRefusedAt = c.expiredAt
+		}
 	}
+	cmd.recordGivenUp()
 	w.report(w.judgeError(cmd, code, frame), "error-"+code, "%v gets %s", cmd, shorten(frame, 200))
 	if code == "UNCERTAIN" {
 		cmd.outcome = uncertain
@@ -158,7 +161,7 @@ func (cmd *command) followsRefused() bool {
 			return true
 		}
 	}
-	return cmd.client.stateRefused || cmd.tx != nil && (refused(cmd.tx.multi) || slices.ContainsFunc(cmd.tx.members, refused))
+	return cmd.client.stateRefused || cmd.behindRefusedBytes || cmd.tx != nil && (refused(cmd.tx.multi) || slices.ContainsFunc(cmd.tx.members, refused))
 }
 
 // exceedsHoldBytes reports whether cmd may have been held while its loop had too many waiting bytes.

@@ -33,6 +33,7 @@ type subscriber struct {
 	subscriptions map[string][]*subscription // by channel, oldest first
 	judged        int                        // how many of the published messages
 	newest        map[*node]int              // by origin: the sequence of the last message received
+	lastNode      *redismodel.Node           // of its newest subscription
 }
 
 // subscription is one execution of SUBSCRIBE for a client.
@@ -61,7 +62,12 @@ func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
 	case strings.EqualFold(e.Args[0], "SUBSCRIBE") && !e.Conn.Socket.Peer().Closed():
 		name, _, _ := strings.Cut(e.Conn.Name, "-")
 		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
-		all := w.subscriberNamed(name).subscriptions
+		s := w.subscriberNamed(name)
+		if !e.Node.IsMaster() && e.Node != s.lastNode { // this replica may be behind the last one
+			clear(s.newest)
+		}
+		s.lastNode = e.Node
+		all := s.subscriptions
 		for _, channel := range e.Args[1:] {
 			all[channel] = append(all[channel], &subscription{e.Conn.Socket.Peer(), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)})
 		}
@@ -222,7 +228,7 @@ func (w *world) judgeGapInFailover(g gap) {
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
 	case w.reconnectsFirst(g.publish.command, sent):
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, whose client has reconnected together with it", g)
-	case g.failedDial || c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
+	case g.failedDial || c.loginRefused(leftAt) || c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
 		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)
 	default:
 		w.violate("subscription", "%v, which was sent before its subscription was restored", g)
@@ -250,8 +256,12 @@ func (c *client) wasCutOff(n *node, since time.Duration) bool {
 		n.was(since, func(c condition) bool { return c.silent || c.full })
 }
 
-// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
-const gapNoticeTime = 600 * ms
+const (
+	// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
+	gapNoticeTime = 600 * ms
+	// avoidTime is how long it does not probe a replica that it has found loading.
+	avoidTime = time.Second
+)
 
 // expectCloseForGap checks that a subscriber of role: replica is closed once its replica can be probed.
 func (w *world) expectCloseForGap(g gap) {
@@ -262,7 +272,7 @@ func (w *world) expectCloseForGap(g gap) {
 		since := w.net.Now() - gapNoticeTime
 		switch {
 		case c.closeReason != "" || c.left || c.received[g.publish.token()] || !c.subscribedSince(g.publish.args[1], g.run.at):
-		case start > since || c.wasCutOff(n, since):
+		case start > since || c.wasCutOff(n, since) || n.was(since-avoidTime, func(c condition) bool { return c.loading }):
 			return false
 		case refused || w.hasOutdatedLogin(c.holdfast):
 			w.exempt("replica-gap-without-login", g)

@@ -118,7 +118,13 @@ func (w *world) findLoss(cmd *command, write *execution) (l loss, lost bool) {
 	return l, true
 }
 
+// judgeLoss has no exemption for a seed whose listeners and faults are chosen to lose nothing.
 func (w *world) judgeLoss(l loss) verdict {
+	v := w.judgeLossEvent(l)
+	return v.when(v.grade != gradeExempt || !w.losesNothing)
+}
+
+func (w *world) judgeLossEvent(l loss) verdict {
 	switch {
 	case l.cmd.client.replicaOnly():
 		return w.judgeMasterOnReplicaListener(l.write)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/sentinelmodel"
 	"holdfast/internal/sim/simnet"
 )
@@ -75,7 +76,8 @@ func (w *world) checkRequest(r *request) {
 		// After a restart the replicas are about to lose their data, so any of them is better than waiting.
 		since := now - maxCheckAge
 		if w.findNode(func(n *node) bool {
-			return !master.History().Extends(n.stateAt(since).data) || n.Offset() > master.Offset()
+			return !master.History().Extends(n.stateAt(since).data) || n.Offset() > master.Offset() ||
+				master.restartedWith != redismodel.AppendOnly && n.hasStreamOfKilled(master) // nothing shows that their data is equal
 		}) == nil &&
 			master.StartedAt() < since-w.redis.LoadTime && !master.wasReplica(since) {
 			w.violate("request", "%s asks for a failover, although %s runs and has all data", p.name, master.Host.Name)
@@ -158,12 +160,19 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 		return
 	}
 	// Only a replication id that holdfast has seen shows that the replica has the master's earlier data.
-	unrecognizable := !slices.Contains(to.killedWithIDs[:], r.ReplicationIDs()[0]) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
+	unrecognizable := !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
 	// A leader lists the old master as a replica only when its failover has ended.
 	unlisted := !r.Announced() || w.lackedReplicas(to.killedAt-probeTime) || w.lastFailover(func(f *failover) bool { return f.Old == r && f.endedAt > to.killedAt-probeTime }) != nil
 	w.report(v.or(knownAs("restart-check-ignores-unlisted-replica").when(unlisted)), "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
+}
+
+// hasStreamOfKilled reports whether n still has a replication id that holdfast has seen on the master's
+// previous process.
+func (n *node) hasStreamOfKilled(master *node) bool {
+	id := n.ReplicationIDs()[0]
+	return id != "" && slices.Contains(master.killedWithIDs[:], id)
 }
 
 // notePause records that holdfast has paused a restarted master, which another process may be serving.

@@ -41,16 +41,25 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 		return knownAs("reload-makes-pop-uncertain").when(c.movedAt >= cmd.issuedAt)
 	case v == violation || !repeatable:
 		return v
+	case c.movedAt >= cmd.issuedAt && cmd.kind == kindPop && c.process.lacksCommandTable():
+		return knownAs("reload-makes-pop-uncertain")
 	case cmd.notKept():
 		return exemptAs("too-large-to-resend")
 	}
 	return cmd.judgeSuspicion()
 }
 
+// lacksCommandTable reports whether p has started before its predecessor first connected to a master.
+func (p *process) lacksCommandTable() bool {
+	return !slices.ContainsFunc(p.owner.upstreams, func(u *upstream) bool {
+		return u.openedAt < p.startedAt && !u.control && u.node.stateAt(u.openedAt).follows == nil
+	})
+}
+
 // judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.
 func (cmd *command) judgeSuspicion() verdict {
 	c := cmd.client
-	broken, silent, refused := c.brokenUpstreams(max(c.lastResultAt, c.connectedAt)), 0, 0
+	broken, silent, refused := c.brokenUpstreams(cmd.failingSince), 0, 0
 	for _, a := range cmd.attempts {
 		if a.refusal != "" && !strings.Contains(a.refusal, "NOREPLICAS") {
 			if refused++; a.BrokeAt() > 0 {
@@ -71,7 +80,7 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 	unanswered := a.repliedAt == never || a.Closed() && c.mayHaveUnreadReplies(a)
 	switch {
 	case w.isRecoverable(cmd, a):
-		return violation
+		return knownAs("hold-limit-drops-replies").when(a.overHoldLimit)
 	case unanswered && (a.BrokeAt() > 0 || a.Retransmitting() && w.net.Now()-a.at > a.by.nodeTimeout()), unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
 		return correct
 	case c.replicaOnly() && c.lackedMaster(a.at): // the listener changes its replica

@@ -81,7 +81,7 @@ func (w *world) measureWait(c *client) {
 	case p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
 		t.silent, t.indirect = t.silent+sampleInterval, true
 	case cmd.blocks() && had(func(a *attempt) bool {
-		return a.open() && a.completeAt != never && since < max(a.completeAt, c.lastReplyAt)+cmd.timeout+t.silent+100*ms
+		return a.open() && a.completeAt != never && since < max(a.completeAt, c.lastReplyAt, c.resumedAt)+cmd.timeout+t.silent+100*ms
 	}):
 		t.blocked += sampleInterval
 	case c.acknowledges() && had(func(a *attempt) bool { return a.repliedAt != never && a.refusal == "" }) && w.mayAwaitConfirmation(cmd):

@@ -54,7 +54,7 @@ func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
 	}
 	w.nodeFault(n, killed, d, func() {
 		n.term++
-		n.restartedInTerm = n.term
+		n.restartedInTerm, n.restartedWith = n.term, data
 		n.Start(data)
 	})
 }

@@ -50,6 +50,7 @@ var focuses = []focus{
 		s.listeners, s.slowReaders, s.failoverGap = []string{"mode: shared"}, true, 4*time.Second
 		s.network.LoopBuffer, s.largeValues, s.operations = 16<<10, true, []operation{simnet.Pick(r, (*plan).largeReplies, (*plan).manyReplies)}
 		s.holdfasts, s.loops, s.logins, s.hotKey = 1, 1, false, true // so that the clients share a connection
+		s.minReplicas = 0                                            // each -NOREPLICAS repeats the large reads behind it, and a run collects no garbage
 	}},
 	{"passwords", 3, func(s *settings, r *simnet.Rand) {
 		s.logins, s.faults = true, faultsNamed("change password", simnet.Pick(r, "change password", "kill connections", "kill master"))

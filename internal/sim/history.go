@@ -23,6 +23,7 @@ type upstream struct {
 	user           *client // whose token it has carried last
 	refused        bool    // the node has returned an error on it
 	control        bool    // it asks for confirmations
+	overHoldLimit  bool    // a client has left it with replies due, and may have exceeded hold.max_bytes
 
 	requests, replies frameStream
 	unanswered        []*attempt
@@ -47,6 +48,9 @@ type commandHistory struct {
 	previous *command // of its client, if that was unanswered when this one was issued
 	failure  string   // its reply, if that is an error and not the command's own result
 	waits    waitTimes
+
+	failingSince       time.Duration // its client's last result before it was last sent
+	behindRefusedBytes bool          // holdfast may still have been discarding a refused command when it arrived
 }
 
 // clientHistory is what has happened to a client inside holdfast.
@@ -54,6 +58,7 @@ type clientHistory struct {
 	process         *process
 	formerProcesses []*process
 	expiredAt       time.Duration // when it last got -MASTERDOWN
+	largeRefusedAt  time.Duration // the same for a large command
 	movedAt         time.Duration
 }
 
@@ -133,13 +138,25 @@ func (w *world) recordRequests(p *process, s *simnet.Socket, b []byte) {
 // may have begun it.
 func (w *world) recordAttempt(p *process, cmd *command, a *attempt) {
 	n := a.node
-	cmd.attempts, a.owners, a.user = append(cmd.attempts, a), 1, cmd.client
+	cmd.addAttempt(a)
+	a.owners, a.user = 1, cmd.client
 	if w.net.Tracing() {
 		w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, a.LocalAddr().Port())
 	}
 	w.checkSend(p, cmd, n)
 	if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
 		cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
+	}
+}
+
+func (cmd *command) addAttempt(a *attempt) {
+	cmd.attempts, cmd.failingSince = append(cmd.attempts, a), max(cmd.client.lastResultAt, cmd.client.connectedAt)
+}
+
+// recordGivenUp records that holdfast has answered cmd with an error, or closed its client.
+func (cmd *command) recordGivenUp() {
+	for _, a := range cmd.attempts {
+		a.overHoldLimit = a.overHoldLimit || a.open() && cmd.exceedsHoldBytes()
 	}
 }
 
@@ -160,7 +177,8 @@ func (a *attempt) matchByText(frame string) {
 		for _, cmd := range c.pending {
 			matches := cmd.args[0] == name && (rewritten || slices.EqualFunc(cmd.args, words, func(arg string, word respclient.Reply) bool { return arg == word.Text }))
 			if (matches || name == "DISCARD" && cmd.kind == kindExec) && c.closeReason == "" && !cmd.isAtNode() {
-				cmd.attempts, found = append(cmd.attempts, a), true
+				cmd.addAttempt(a)
+				found = true
 			}
 			if cmd.kind == kindPop && !c.tunnel() && slices.ContainsFunc(cmd.attempts, (*attempt).open) {
 				break // holdfast sends nothing behind it
@@ -192,6 +210,7 @@ func (w *world) recordReplies(u *upstream, b []byte) {
 // recordIssued is called before cmd is added to the pending commands of its client.
 func (cmd *command) recordIssued() {
 	c := cmd.client
+	cmd.behindRefusedBytes = c.largeRefusedAt > 0 && c.w.net.Now()-c.largeRefusedAt < sampleInterval
 	if n := len(c.pending); n > 0 {
 		cmd.previous = c.pending[n-1]
 	} else if !slices.Contains(c.holdfast.clients, c) {

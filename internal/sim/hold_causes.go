@@ -99,6 +99,8 @@ func (w *world) mayLackMaster(p *process) bool {
 		return true
 	case w.requests && m.term == m.restartedInTerm && w.steadyReplicas(m, since, never) < len(w.nodes)-1: // a replica may have more data
 		return true
+	case m.StartedAt() >= max(since-p.nodeTimeout(), 1) && slices.ContainsFunc(w.nodes, func(n *node) bool { return n != m && h.couldNotUse(n, since) }):
+		return true // the comparison with a silent replica has to time out
 	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == ""), p.mayBeInMinority(m, now-probeTime):
 		return true // it cannot know the master, or may be on the minority side
 	}
@@ -110,8 +112,10 @@ func (w *world) mayLackMaster(p *process) bool {
 			unseen := h.missedSentinel(f.Leader, f.electedAt-recoveryTime) && now < f.electedAt+w.fenceTimeout()+probeTime
 			return unseen || f.endedAt >= since || f.promotedAt != never && now < f.promotedAt+revocationTime
 		}
-		return now < f.promotedAt+revocationTime && slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
-			return s.ConfigEpoch() < f.Epoch || h.missedSentinel(s, f.electedAt-recoveryTime)
+		recent := now < f.promotedAt+revocationTime
+		spreading := recent || slices.ContainsFunc(f.knownAt, func(at time.Duration) bool { return at != never && at >= since })
+		return slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
+			return spreading && s.ConfigEpoch() < f.Epoch || recent && h.missedSentinel(s, f.electedAt-recoveryTime)
 		})
 	})
 }
@@ -181,7 +185,7 @@ func (c *client) replicaFailed(since time.Duration) bool {
 	unusable := func(n *node) bool {
 		return !n.Announced() || n.was(since, func(c condition) bool { return c.source != m }) || c.holdfast.couldNotUse(n, since)
 	}
-	if c.lackedMaster(since) || c.loginRefused(since) || c.holdfast.couldNotUse(m, since) {
+	if c.lackedMaster(since) || c.loginRefused(since) || c.holdfast.couldNotUse(m, since) || m.wasReplica(since) {
 		return true
 	}
 	if c.knowsReplica(since) {

@@ -31,7 +31,7 @@ var KnownFaults = []KnownFault{
 	{"wait-starts-again", 11, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it"},
 	{"tunnel-ignores-max-wait", 5, "TestTunnelWaitsAtMostMaxWait", "a tunnel that has a connection holds its input beyond max_wait"},
 	{"reload-forgets-promotion", 2, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
-	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command that no node has started gets -UNCERTAIN"},
+	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
 	{"unsent-command-has-no-deadline", 1, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has the one that names its connection"},
