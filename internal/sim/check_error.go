@@ -215,6 +215,7 @@ func (w *world) judgeUnconfirmed(cmd *command) (v verdict) {
 		if cmd.writes() && !a.node.wasReplica(a.at-noticeTime-c.maxWait()) && !c.holdfast.couldNotUse(a.node, a.at-noticeTime) && !slices.ContainsFunc(w.nodes, func(n *node) bool {
 			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node || !c.silent && n.LinkUp() && !n.Responsive() })
 		}) {
+			v = v.or(knownAs("refused-probe-checks-nothing").when(c.loginRefused(a.at - noticeTime)))
 			continue
 		}
 		var last *sentinel.View

@@ -59,19 +59,24 @@ func (p *process) lacksCommandTable() bool {
 // judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.
 func (cmd *command) judgeSuspicion() verdict {
 	c := cmd.client
-	broken, silent, refused := c.brokenUpstreams(cmd.failingSince), 0, 0
-	for _, a := range cmd.attempts {
-		if a.refusal != "" && !strings.Contains(a.refusal, "NOREPLICAS") {
-			if refused++; a.BrokeAt() > 0 {
+	broken, silent, refusing := c.brokenUpstreams(cmd.failingSince), 0, map[*upstream]bool{}
+	for other := cmd; other != nil; other = other.previous { // holdfast counts for the whole pipeline
+		for _, a := range other.attempts {
+			if a.refusal == "" || other.tx == nil && strings.Contains(a.refusal, "NOREPLICAS") || other != cmd && a.at < cmd.failingSince || refusing[a.upstream] {
+				continue
+			}
+			if refusing[a.upstream] = true; a.BrokeAt() > 0 && other == cmd {
 				broken--
 			}
 		}
+	}
+	for _, a := range cmd.attempts {
 		if cmd.kind == kindScan && a.repliedAt == never && a.ClosedAt()-a.at >= 250*ms {
 			silent++
 		}
 	}
 	return exemptAs("command-may-harm-node").when(broken > maxResends || silent > 1).
-		or(knownAs("refusal-counts-as-broken-connection").when(broken > 0 && broken+refused > maxResends))
+		or(knownAs("refusal-counts-as-broken-connection").when(broken > 0 && broken+len(refusing) > maxResends))
 }
 
 // judgeInterruption judges that the client does not get the node's reply to a.

@@ -54,6 +54,7 @@ func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
 	}
 	w.nodeFault(n, killed, d, func() {
 		n.term++
+		n.restarts++
 		n.restartedInTerm, n.restartedWith = n.term, data
 		n.Start(data)
 	})

@@ -245,6 +245,17 @@ func TestRestartedMasterIsComparedWithOldMaster(t *testing.T) {
 	}, withRequests, withNodes(2))
 }
 
+func TestRestartedMasterIsComparedWithReplicaOfEarlierProcess(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Sleep(recoveryTime)
+		for _, data := range []redismodel.Data{redismodel.AppendOnly, redismodel.Snapshot, redismodel.Snapshot} {
+			s.killNode(s.first, ms, data)
+			s.net.Sleep(recoveryTime + time.Second) // less than the delay of a full sync
+		}
+	}, withRequests)
+}
+
 // The restart falls between two probes, and holdfast has no other connection that would show it.
 func TestBusyMasterIsNotVerified(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
