@@ -24,6 +24,8 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 	if tx := cmp.Or(cmd.tx, cmd.guards); tx != nil { // it has the fate of its EXEC
 		i := slices.IndexFunc(c.pending, func(other *command) bool { return other.tx == tx && other.kind == kindExec })
 		if repeatable = i < 0 || len(c.pending[i].attempts) == 0 || !slices.ContainsFunc(tx.members, (*command).writes); !repeatable {
+			// If its bytes are gone, its EXEC may have been sent only to abort the transaction.
+			v = exemptAs("too-large-to-resend").when(cmd.queued() && cmd.notKept() && len(attempts) > 0 && w.judgeInterruption(cmd, attempts[0]) != violation)
 			attempts = c.pending[i].attempts
 		}
 	}

@@ -99,8 +99,8 @@ func (w *world) mayLackMaster(p *process) bool {
 		return true
 	case w.requests && m.term == m.restartedInTerm && w.steadyReplicas(m, since, never) < len(w.nodes)-1: // a replica may have more data
 		return true
-	case m.StartedAt() >= max(since-p.nodeTimeout(), 1) && slices.ContainsFunc(w.nodes, func(n *node) bool { return n != m && h.couldNotUse(n, since) }):
-		return true // the comparison with a silent replica has to time out
+	case p.mayAwaitRestartCheck(m, since):
+		return true
 	case slices.ContainsFunc(w.sentinels, unheard) && (named != m || p.firstMaster == ""), p.mayBeInMinority(m, now-probeTime):
 		return true // it cannot know the master, or may be on the minority side
 	}
@@ -118,6 +118,11 @@ func (w *world) mayLackMaster(p *process) bool {
 			return spreading && s.ConfigEpoch() < f.Epoch || recent && h.missedSentinel(s, f.electedAt-recoveryTime)
 		})
 	})
+}
+
+// mayAwaitRestartCheck reports whether p may be comparing a restarted master with a silent replica.
+func (p *process) mayAwaitRestartCheck(master *node, since time.Duration) bool {
+	return master.StartedAt() >= max(since-p.nodeTimeout(), 1) && slices.ContainsFunc(p.w.nodes, func(n *node) bool { return n != master && p.owner.couldNotUse(n, since) })
 }
 
 func (n *node) wasPromoted(w *world, since time.Duration) bool {
@@ -213,9 +218,15 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 		resumeTime += handoverPause
 	}
 	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-attachTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
-		c.hadMaster(since-backoffTime, func(m *node) bool {
-			return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime)
-		})
+		c.process.mayAwaitScriptCheck(since) || c.hadMaster(since-backoffTime, func(m *node) bool {
+		return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime) || c.w.requests && c.process.mayAwaitRestartCheck(m, since-probeTime)
+	})
+}
+
+// mayAwaitScriptCheck reports whether p may be asking a silent old master if its scripts were flushed.
+func (p *process) mayAwaitScriptCheck(since time.Duration) bool {
+	f := p.w.lastFailover(func(f *failover) bool { return f.promotedAt != never })
+	return f != nil && since < p.changedMasterAt(never)+p.nodeTimeout()/4 && p.owner.couldNotUse(f.Old.(*node), f.electedAt)
 }
 
 func (c *client) neededReplicas() (needed int) {
