@@ -134,6 +134,7 @@ func (m *stateMachine) isRecent(r report) bool {
 func (m *stateMachine) evaluateConfigs() {
 	t := m.tallySentinels()
 	m.clearLeaderIfAnnounced(t)
+	m.adoptEarlierPromotion(t)
 	m.markAheadSentinels(t)
 	newest, ok := m.newestEpoch(t)
 	switch {

@@ -1,9 +1,6 @@
 package sentinel
 
-import (
-	"fmt"
-	"slices"
-)
+import "fmt"
 
 // With release: promoted, a new master is served before any Sentinel's configuration names it. For
 // up to a second, only the failover leader knows about it. If the leader dies or aborts before it
@@ -15,18 +12,28 @@ import (
 type failoverLeader struct {
 	id      string // "" if no announcement is pending
 	failure string // why it will not announce the master, if known
-
-	replaced masterConfig // the accepted configuration before the promotion
 }
 
 // clearLeaderIfAnnounced stops waiting for the leader once any Sentinel's configuration names the
-// master. Its epoch may be older than the leader's, if two leaders have selected the same replica.
+// master.
 func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
-	announces := func(r report) bool {
-		return r.addr == m.addr && r.epoch <= m.epoch && (r.epoch > m.leader.replaced.epoch || r.hasConfig(m.leader.replaced))
-	}
-	if m.leader.id != "" && slices.ContainsFunc(t.reachable, announces) {
+	if m.leader.id != "" && t.votesFor(m.addr, m.epoch) > 0 {
 		m.leader = failoverLeader{}
+	}
+}
+
+// adoptEarlierPromotion handles two leaders that have promoted the same replica. If the later one is
+// lost or gives up, its epoch is never announced, but the earlier one's makes the promotion last.
+func (m *stateMachine) adoptEarlierPromotion(t sentinelTally) {
+	if m.leaderLostReason() == "" {
+		return
+	}
+	var newest uint64
+	for _, r := range t.reachable {
+		newest = max(newest, r.epoch)
+	}
+	if newest < m.epoch && t.votesFor(m.addr, newest) >= t.majority() {
+		m.adoptConfig(m.addr, newest, "master in the newest Sentinel configuration")
 	}
 }
 
