@@ -170,6 +170,7 @@ func (w *world) checkHalfClose(c *client) {
 	closedByNode := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
 		return a.repliedAt == never && a.Peer().Closed() && a.Peer().ClosedAt() < a.ClosedAt()
 	})
-	v := correct.when(closedByNode || cmd.blocks()).or(exemptAs("left-while-held").when(c.mayBeHeld(cmd.issuedAt)))
+	attaching := cmd.neededReplicas() > 0 && cmd.issuedAt < w.nodes[0].periods[0].start+attachTime
+	v := correct.when(closedByNode || cmd.blocks()).or(exemptAs("left-while-held").when(attaching || c.mayBeHeld(cmd.issuedAt)))
 	w.report(v, "half-close", "%v was sent before the FIN, and has no reply", cmd)
 }

@@ -110,7 +110,11 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).
 			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts)+c.brokenUpstreams(cmd.failingSince) > maxRefusals))
 	case "NOSCRIPT":
-		return knownAs("restarted-master-lacks-scripts").when(cmd.restartUnnoticed)
+		return knownAs("restarted-master-lacks-scripts").when(slices.ContainsFunc(w.commands, func(other *command) bool {
+			// After one such error, holdfast takes the script for flushed.
+			return other.restartUnnoticed && other.script == cmd.script && other.client.holdfast == c.holdfast &&
+				slices.ContainsFunc(other.attempts, func(a *attempt) bool { return strings.HasPrefix(a.refusal, "-NOSCRIPT") })
+		}))
 	}
 	return violation
 }
@@ -124,7 +128,7 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 		case !v.Serving() || v.Master == master || since > at:
 		case master != "":
 			changed, master = since, v.Master
-		case i+1 == len(p.views) || p.views[i+1].Since.Sub(v.Since) > sampleInterval: // its loops start a little later
+		case i+1 == len(p.views) || p.w.net.TimeOf(p.views[i+1].Since) > max(since+sampleInterval, p.loopsStartedAt):
 			master = v.Master
 		}
 	}

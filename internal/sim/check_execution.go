@@ -43,7 +43,9 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		return
 	}
 	if cmd.kind == kindPop && c.closed && run.at-c.closedAt > abandonDelay+w.transferTime() && cmd.end == c.written {
-		retried := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.refusal != "" && a.repliedAt >= c.closedAt })
+		retried := slices.ContainsFunc(c.pending, func(other *command) bool {
+			return slices.ContainsFunc(other.attempts, func(a *attempt) bool { return a.refusal != "" && a.repliedAt >= c.closedAt })
+		})
 		w.report(w.judgeAbandonedPop(c, run).or(knownAs("refused-command-outlives-client").when(retried || c.metFullNode(c.closedAt))), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
 	}
 	if c.replicaOnly() && run.Entry != nil {

@@ -146,7 +146,8 @@ func (w *world) ranBeforeForeseeableDemotion(run *execution) bool {
 		return false
 	}
 	later := run.node.stateAt(f.promotedAt + min(w.sentinel.ConvertAfter, propagationTime))
-	return later.follows == f.Old && slices.Max(f.knownAt) > later.roleSince &&
+	byEarlierLeader := w.lastFailover(func(e *failover) bool { return e.Epoch < f.Epoch && e.New == f.Old && e.endedAt >= later.roleSince }) != nil
+	return !byEarlierLeader && later.follows == f.Old && slices.Max(f.knownAt) > later.roleSince &&
 		!slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return !run.attempt.by.couldAsk(s, f.electedAt, later.roleSince) })
 }
 
@@ -162,7 +163,8 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 	if f != nil && s.byHoldfast && s.roleSince >= f.electedAt && s.roleSince < f.promotion() && w.requestOf(f.Failover) != nil {
 		return w.judgeSwitchoverLoss(l, f, w.requestOf(f.Failover)) // it demotes the master before the promotion
 	}
-	if f != nil && f.promotedAt <= s.at && (f.endedAt >= s.roleSince || f.promotedAt >= l.write.at) {
+	superseded := f != nil && w.lastFailover(func(g *failover) bool { return g.Epoch > f.Epoch && g.switchedAt <= l.write.at }) != nil
+	if f != nil && f.promotedAt <= s.at && (f.endedAt >= s.roleSince && !superseded || f.promotedAt >= l.write.at) {
 		l.failover = f
 		return w.judgeFailoverLoss(l, f)
 	}
@@ -171,6 +173,9 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 
 func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	promoted, r := f.New.(*node), w.requestOf(f.Failover)
+	if r != nil && r.switchover.succeeded() && r.switchover.selectedRestarted {
+		return knownAs("switchover-accepts-restarted-replica")
+	}
 	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.at || f.Old.(*node).discarded(l.write.Entry, r.at) != nil) {
 		return w.judgeDiscard(l, s)
 	}

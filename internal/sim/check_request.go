@@ -45,6 +45,9 @@ func (w *world) onConnWrite(p *process, s *simnet.Socket, text string) {
 	if strings.Contains(text, "\r\nPSUBSCRIBE\r\n") {
 		w.watchEvents(p, s)
 	}
+	if strings.Contains(text, "\r\nSUBSCRIBE\r\n") && s.RemoteAddr().Port() == redisPort {
+		p.owner.watchSubscribing(s)
+	}
 	if strings.Contains(text, "\r\nREPLICAOF\r\n") {
 		if n := w.nodeAt(s.RemoteAddr().String()); n != nil {
 			n.reconfiguredAt = w.net.Now()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/sentinel"
 )
 
 // Each part of a command's wait is attributed to one cause, and each cause has its own limit.
@@ -145,6 +146,12 @@ func (w *world) measureHold(c *client) {
 	if p := c.process; c.replicaOnly() || c.acknowledges() && p.serving { // each new node can start the wait again
 		servedAt = max(servedAt, p.changedAt)
 	}
+	c.hadView(head.issuedAt, func(v *sentinel.View) bool { // a master that fails while the client connects to it
+		if at := w.net.TimeOf(v.Since); v.Serving() && w.nodeAt(v.Master).wasBetween(at, at+sampleInterval, isSilent) {
+			servedAt = max(servedAt, at)
+		}
+		return false
+	})
 	for _, u := range slices.Backward(c.holdfast.upstreams) {
 		if u.openedAt < head.issuedAt {
 			break

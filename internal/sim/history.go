@@ -64,9 +64,10 @@ type clientHistory struct {
 
 // holdfastHistory has the connections of all processes of a holdfast.
 type holdfastHistory struct {
-	upstreams []*upstream
-	bySocket  map[*simnet.Socket]*upstream
-	clients   []*client // that are checked and may still be connected
+	upstreams   []*upstream
+	subscribing map[*simnet.Socket]*frameStream // the replies on connections that no loop has yet
+	bySocket    map[*simnet.Socket]*upstream
+	clients     []*client // that are checked and may still be connected
 }
 
 type frameStream struct {
@@ -97,8 +98,23 @@ func (w *world) recordSocket(p *process, s *simnet.Socket) {
 			h.bySocket = map[*simnet.Socket]*upstream{}
 		}
 		u := &upstream{Socket: s, node: n, term: n.term, openedAt: w.net.Now()}
+		if replies := h.subscribing[s]; replies != nil {
+			u.replies = *replies
+		}
 		h.bySocket[s], h.upstreams = u, append(h.upstreams, u)
 		s.OnReceive = func(b []byte) { w.recordReplies(u, b) }
+	}
+}
+
+// watchSubscribing follows the replies to a handshake that subscribes, because a loop may take over
+// its socket in the middle of a message.
+func (h *holdfast) watchSubscribing(s *simnet.Socket) {
+	if h.subscribing == nil {
+		h.subscribing = map[*simnet.Socket]*frameStream{}
+	}
+	if h.subscribing[s] == nil {
+		replies := &frameStream{}
+		h.subscribing[s], s.OnReceive = replies, func(b []byte) { replies.write(b, func(string) {}) }
 	}
 }
 

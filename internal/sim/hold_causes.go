@@ -219,7 +219,15 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 	}
 	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-attachTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
 		c.process.mayAwaitScriptCheck(since) || c.hadMaster(since-backoffTime, func(m *node) bool {
-		return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime) || c.w.requests && c.process.mayAwaitRestartCheck(m, since-probeTime)
+		return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime) ||
+			m.wasPaused(since) && c.mustQueueAgain() || c.w.requests && c.process.mayAwaitRestartCheck(m, since-probeTime)
+	})
+}
+
+// mustQueueAgain reports whether a new connection has to restore a write of the client's transaction.
+func (c *client) mustQueueAgain() bool {
+	return len(c.pending) > 0 && c.pending[0].tx != nil && slices.ContainsFunc(c.pending[0].tx.members, func(m *command) bool {
+		return m.writes() && m.answeredAt > 0 && slices.ContainsFunc(m.lastAttempts(), func(a *attempt) bool { return a.Closed() })
 	})
 }
 

@@ -60,8 +60,9 @@ type process struct {
 	serving   bool
 	changedAt time.Duration // when the View last changed
 
-	served      map[nodeTerm]bool // the masters that it or its predecessors have served
-	firstMaster string            // of its first serving View
+	loopsStartedAt time.Duration
+	served         map[nodeTerm]bool // the masters that it or its predecessors have served
+	firstMaster    string            // of its first serving View
 }
 
 func (w *world) newHoldfast(host *simnet.Host) *holdfast {
@@ -181,6 +182,7 @@ func (p *process) startTracker() {
 }
 
 func (p *process) startProxy() {
+	p.w.net.Do(func() { p.loopsStartedAt = p.w.net.Now() })
 	var ctx context.Context
 	ctx, p.drain = context.WithCancel(context.Background())
 	p.running.Go(func() {

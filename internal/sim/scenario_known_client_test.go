@@ -238,3 +238,22 @@ func TestSwitchoverKeepsWritesOfTunnel(t *testing.T) {
 		s.switchOver(true)
 	}, withProcedures)
 }
+
+func TestPausedWriteBehindRefusedOneIsResent(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.fenceMaster()
+		s.finishFailover()
+		s.await("a healthy cluster", s.healthy)
+		s.net.Sleep(time.Second)
+		s.second.SetConfig("min-replicas-to-write", "2")
+		s.second.PauseWrites(10 * time.Second)
+		s.net.Sleep(2 * sampleInterval)
+		c.send(c.overwrite, c.publish)
+		s.net.Sleep(200 * ms)
+		s.fenceMaster()
+		s.net.Sleep(200 * ms)
+		s.paused.Paused = false
+		c.do()
+	}, withMaxWait(10*time.Second))
+}

@@ -220,6 +220,20 @@ func TestSwitchoverHoldsWhilePromotionIsPending(t *testing.T) {
 	}, withProcedures, func(s *settings) { s.sentinel.DownAfter, s.sentinel.FailoverTimeout = 30*time.Second, time.Minute })
 }
 
+func TestSwitchoverFailsIfSelectedReplicaRestartsEmpty(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Sleep(time.Second)
+		s.failNextFailover(func(s *scenario, f *sentinelmodel.Failover) {
+			n := f.New.(*node)
+			s.killNode(n, 100*ms, redismodel.Empty)
+			s.net.After(100*ms, func() { n.ReplicaOf("") }) // as if its configuration file had no replicaof
+		})
+		s.switchOver(true)
+		s.net.Sleep(recoveryTime)
+	}, withProcedures)
+}
+
 func TestNoRequestIfReplicasHadNoLink(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		s.keepWriting(0)

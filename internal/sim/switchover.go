@@ -15,13 +15,14 @@ const switchoverTimeout = 30 * time.Second
 
 // switchover is one run of holdfast switchover.
 type switchover struct {
-	lateDemotion bool
-	startedAt    time.Duration
-	asked        bool // it has sent SENTINEL FAILOVER
-	disconnected bool // a connection to the master broke before the demotion was due
-	done         bool
-	reported     bool // its process was alive at its end
-	err          error
+	lateDemotion      bool
+	startedAt         time.Duration
+	asked             bool // it has sent SENTINEL FAILOVER
+	disconnected      bool // a connection to the master broke before the demotion was due
+	selectedRestarted bool // the selected replica restarted before the end
+	done              bool
+	reported          bool // its process was alive at its end
+	err               error
 }
 
 // succeeded reports whether s, which may be nil, has told its user so.
@@ -55,9 +56,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 				w.net.Logf(p.name, "the switchover ends: %v", err)
 				if err == nil {
 					w.count("switchovers")
-					if w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never }) == nil {
-						w.violate("no-master", "the switchover of %s succeeds without a promotion", p.name)
-					}
+					w.checkPromoted(p, s)
 				} else if s.asked {
 					w.count("switchovers that failed after their request")
 				}
@@ -66,6 +65,16 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 		})
 	})
 	return s
+}
+
+// checkPromoted checks that a switchover that has just succeeded has promoted a replica.
+func (w *world) checkPromoted(p *process, s *switchover) {
+	s.selectedRestarted = w.lastFailover(func(f *failover) bool {
+		return f.electedAt >= s.startedAt && f.New != nil && f.New.(*node).StartedAt() > s.startedAt
+	}) != nil
+	if w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never }) == nil {
+		w.report(knownAs("switchover-accepts-restarted-replica").when(s.selectedRestarted), "no-master", "the switchover of %s succeeds without a promotion", p.name)
+	}
 }
 
 func (w *world) switchingOver() bool {

@@ -9,8 +9,9 @@ var KnownFaults = []KnownFault{
 	{"max-unreplicated-has-several-clocks", 3, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
 	{"switchover-ignores-other-holdfasts", 2, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
 	{"switchover-ignores-tunnels", 1, "TestSwitchoverKeepsWritesOfTunnel", "a switchover succeeds, and loses writes that were in flight in a tunnel"},
-	{"refused-command-outlives-client", 1, "TestRefusedPopOfDepartedClientIsDropped", "a pop that a new or full master has refused is sent after its client has left"},
+	{"refused-command-outlives-client", 1, "TestRefusedPopOfDepartedClientIsDropped", "a pop is sent after its client has left, if a new or full master has refused it or a command before it"},
 	{"switchover-ignores-hidden-replica", 2, "TestSwitchoverWaitsForHiddenReplica", "a switchover to a hidden replica succeeds, but loses writes or causes a full copy"},
+	{"switchover-accepts-restarted-replica", 1, "TestSwitchoverFailsIfSelectedReplicaRestartsEmpty", "a switchover succeeds although the selected replica has restarted without its data"},
 	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"request-promotes-unlinked-replica", 1, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
@@ -41,6 +42,7 @@ var KnownFaults = []KnownFault{
 	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
 	{"hold-limit-drops-replies", 2, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
+	{"paused-write-behind-refusal", 1, "TestPausedWriteBehindRefusedOneIsResent", "a paused write gets -UNCERTAIN in a failover if the master has refused an earlier command on its connection"},
 	{"failover-closes-as-server", 2, "TestUnseenRestartKeepsClient", "a restart or a Sentinel's CLIENT KILL that no probe explains closes the client"},
 	{"restarted-master-lacks-scripts", 1, "TestUnseenRestartKeepsScripts", "a restarted master gets EVALSHA before its run id is checked"},
 }
