@@ -4,6 +4,7 @@ package sim
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"holdfast/config"
@@ -103,7 +104,7 @@ func (w *world) checkWaitReply(cmd *command, reported int) {
 // its listener had been unreplicated for longer than max_unreplicated.
 func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
 	l := cmd.client.listener
-	if l.MaxUnreplicated == 0 || cmd.args[0] == "PUBLISH" || cmd.client.unauthenticated {
+	if l.MaxUnreplicated == 0 || cmd.args[0] == "PUBLISH" || cmd.client.unauthenticated || cmd.followsWrongPassword() {
 		return
 	}
 	w.limited[l.Address] = slices.DeleteFunc(w.limited[l.Address], func(earlier *command) bool {
@@ -123,4 +124,15 @@ func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
 		}
 	}
 	w.report(worst, "max-unreplicated", "%v is sent, although %v has been unreplicated for %v", cmd, overdue, w.net.Now()-overdue.answeredAt)
+}
+
+// followsWrongPassword reports whether a login before cmd has failed. holdfast then leaves it to the
+// node to refuse cmd.
+func (cmd *command) followsWrongPassword() bool {
+	for earlier := cmd.previous; earlier != nil; earlier = earlier.previous {
+		if slices.ContainsFunc(earlier.attempts, func(a *attempt) bool { return strings.HasPrefix(a.refusal, "-WRONGPASS") }) {
+			return true
+		}
+	}
+	return false
 }

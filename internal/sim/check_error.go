@@ -102,7 +102,7 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 	case "WRONGPASS", "NOAUTH":
 		return correct.when(c.passwordChanged() || c.unauthenticated)
 	case "NOREPLICAS": // a new master gets max_wait to find its replicas
-		early := func(p *process) bool { return last.repliedAt+waitSlack < p.changedMasterAt(last.at)+c.maxWait() }
+		early := func(p *process) bool { return w.net.Now()+waitSlack < p.changedMasterAt(last.at)+c.maxWait() }
 		return correct.when(!early(c.process) && !slices.ContainsFunc(c.formerProcesses, early)).
 			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept())).
 			or(knownAs("reload-forgets-promotion").when(!early(c.process)))

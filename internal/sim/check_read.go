@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"holdfast/config"
 	"holdfast/internal/testkit/respclient"
@@ -179,6 +180,7 @@ type scanRecord struct {
 	awaitsPage bool
 	found      map[string]bool
 	keysLost   bool // a node that may have returned a page lacked the keys
+	startedAt  time.Duration
 }
 
 // checkScan reports whether reply is a page of a scan. A complete scan must have returned every key.
@@ -188,7 +190,7 @@ func (w *world) checkScan(c *client, reply respclient.Reply) bool {
 	}
 	s := &c.scan
 	if s.found == nil {
-		s.found, s.keysLost = map[string]bool{}, false
+		s.found, s.keysLost, s.startedAt = map[string]bool{}, false, c.pending[0].issuedAt
 	}
 	lastKey := w.tenures[0].data[scanKeys-1]
 	s.keysLost = s.keysLost || slices.ContainsFunc(c.pending[0].attempts, func(a *attempt) bool { return a.node.lacked(lastKey, a.at) })
@@ -201,7 +203,8 @@ func (w *world) checkScan(c *client, reply respclient.Reply) bool {
 	if s.cursor = cursor; cursor == 0 {
 		w.count("scans")
 		if len(s.found) != scanKeys {
-			w.report(exemptAs("master-lacks-data").when(s.keysLost), "scan", "%s's scan has returned %d of %d keys", c.name, len(s.found), scanKeys)
+			unseenRestart := c.loginRefused(s.startedAt) && w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil
+			w.report(exemptAs("master-lacks-data").when(s.keysLost).or(knownAs("refused-probe-checks-nothing").when(unseenRestart)), "scan", "%s's scan has returned %d of %d keys", c.name, len(s.found), scanKeys)
 		}
 		s.found = nil
 	}

@@ -49,7 +49,7 @@ type commandHistory struct {
 	failure  string   // its reply, if that is an error and not the command's own result
 	waits    waitTimes
 
-	failingSince       time.Duration // its client's last result before it was last sent
+	failingSince       time.Duration // its client's last result before it was first sent
 	behindRefusedBytes bool          // holdfast may still have been discarding a refused command when it arrived
 }
 
@@ -166,7 +166,9 @@ func (w *world) recordAttempt(p *process, cmd *command, a *attempt) {
 }
 
 func (cmd *command) addAttempt(a *attempt) {
-	cmd.attempts, cmd.failingSince = append(cmd.attempts, a), max(cmd.client.lastResultAt, cmd.client.connectedAt)
+	if cmd.attempts = append(cmd.attempts, a); len(cmd.attempts) == 1 {
+		cmd.failingSince = max(cmd.client.lastResultAt, cmd.client.connectedAt)
+	}
 }
 
 // recordGivenUp records that holdfast has answered cmd with an error, or closed its client.
