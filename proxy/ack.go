@@ -155,6 +155,11 @@ func (l *loop) applyViewToAcks(backend *backend) {
 			l.cancelAckRequest(acks)
 			acks.Progress, acks.replicas, acks.rights, acks.waitFor = replication.Progress{}, replicaSupply{}, ackRights{}, 0
 		}
+		if cc := acks.control; acks.requestInFlight() && cc != nil && cc.upstream == nil && sameMaster(cc.view, backend.view) {
+			l.closeControlConn(acks) // its handshake may be waiting for a probe that confirms the previous View
+			acks.requestView = backend.view
+			l.sendAckRequest(acks)
+		}
 		acks.view = backend.view
 	}
 	l.expireAcks(backend)

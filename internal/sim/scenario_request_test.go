@@ -154,3 +154,19 @@ func TestHoldfastDiesAtEachStepOfRequest(t *testing.T) {
 		})
 	}
 }
+
+// With on_crash: request, a new connection waits for a probe under the View that it was dialed for.
+func TestAcknowledgeSurvivesNewViewDuringDial(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.get)
+		s.net.Sleep(recoveryTime)
+		s.first.Freeze()
+		write := c.send(c.overwrite)[0]
+		s.fenceMaster()
+		s.first.Thaw()
+		s.abortFailover()
+		s.net.Sleep(5 * tick)
+		s.require(write.outcome == succeeded, "the write is not confirmed")
+	}, withRequests, withListener("acknowledge: 1"))
+}
