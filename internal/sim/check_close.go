@@ -61,7 +61,8 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return v.when(c.closesOnFailure())
 	case "missed_messages":
 		subscribes := len(c.subscribedAt) > 0 || anyPending(func(cmd *command) bool { return cmd.args[0] == "SUBSCRIBE" })
-		return w.judgeLostSubscription(c, since).when(subscribes)
+		closedAtEOF := c.halfClosed && c.hadUpstream(since, func(u *upstream) bool { return u.user == c && u.Peer().Closed() })
+		return w.judgeLostSubscription(c, since).or(correct.when(closedAtEOF)).when(subscribes)
 	case "login":
 		return correct.when(c.passwordChanged())
 	case "slow":

@@ -156,11 +156,13 @@ func (w *world) judgeGap(g gap) {
 	}
 }
 
-// leftAfterRefusal reports whether holdfast has closed the subscriber's connection to a new master,
-// because that had just refused one of its commands.
+// leftAfterRefusal reports whether the subscriber's connection to a new master has ended when that
+// had just refused one of its commands.
 func (w *world) leftAfterRefusal(g gap) bool {
-	return g.before.socket.BrokeAt() == 0 && w.promotedWithin(g.before, g.c.maxWait()) && slices.ContainsFunc(w.commands, func(cmd *command) bool {
-		return cmd.client == g.c && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.Socket == g.before.socket && a.refusal != "" })
+	return w.promotedWithin(g.before, g.c.maxWait()) && slices.ContainsFunc(w.commands, func(cmd *command) bool {
+		return cmd.client == g.c && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
+			return a.Socket == g.before.socket && a.refusal != "" && a.BrokeAt() < a.repliedAt+backoffTime
+		})
 	})
 }
 

@@ -160,7 +160,11 @@ func (w *world) answeredAfterSelection(a *attempt) bool {
 	if c := a.user; c != nil && (c.paused || c.resumedAt >= a.at) {
 		readAt = w.net.Now()
 	}
-	demoted := a.node.wasReplica(a.at+sampleInterval) && (a.user == nil || !a.user.replicaOnly())
+	since := a.at + sampleInterval
+	if a.by.changedAt >= a.at && !a.node.wasPromoted(w, a.at-probeTime) { // a late probe may show a demotion that is over
+		since = a.at - probeTime
+	}
+	demoted := a.node.wasReplica(since) && (a.user == nil || !a.user.replicaOnly())
 	return demoted || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
 }
 

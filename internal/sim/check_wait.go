@@ -186,7 +186,7 @@ func (w *world) judgeWait(cmd *command) verdict {
 	case t.held > limit && c.tunnel() && c.hadUpstream(cmd.issuedAt, func(u *upstream) bool { return u.openedAt >= c.connectedAt }):
 		return knownAs("tunnel-ignores-max-wait")
 	case t.stretch <= 2*connectLimit && t.absent < t.stretch && (t.stretch > connectLimit || t.absent > limit) &&
-		(c.acknowledges() || cmd.script != "" && w.minReplicas > 0 || c.metFullNode(cmd.issuedAt)):
+		(c.acknowledges() || cmd.script != "" && w.minReplicas > 0 || c.metFullNode(cmd.issuedAt) || cmd.args[0] == "SELECT" && c.listener.Mode == config.Shared):
 		return knownAs("wait-starts-again") // after the wait for replicas, or for one of several connections
 	case (t.stretch > connectLimit || t.absent > limit) && t.behindOwn > 0 && t.stretch-t.behindOwn <= connectLimit:
 		return knownAs("unsent-command-has-no-deadline")

@@ -115,9 +115,10 @@ func (w *world) recordNotices() {
 
 func (f *failover) updateNotice(p *process, n *notice) {
 	w, now := f.w, f.w.net.Now()
-	if p.couldAsk(f.Leader, now, now) && (!w.wasCut(nil, f.Leader.Host, now-time.Second, now) || now-f.electedAt > probeTime) {
+	arrived := func(sentAt time.Duration) bool { return now-sentAt >= 2*w.network.Latency } // a partition can still drop the event
+	if arrived(f.electedAt) && p.couldAsk(f.Leader, now, now) && (!w.wasCut(nil, f.Leader.Host, now-time.Second, now) || now-f.electedAt > probeTime) {
 		n.election = min(n.election, now)
-		if f.promotedAt != never && !w.wasCut(nil, f.Leader.Host, now-time.Second, now) {
+		if arrived(f.promotedAt) && !w.wasCut(nil, f.Leader.Host, now-time.Second, now) {
 			n.promotion = min(n.promotion, now)
 		}
 	}

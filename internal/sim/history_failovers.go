@@ -79,6 +79,10 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 		}
 	}
 	w.recordNotices()
+	w.net.After(2*w.network.Latency, func() {
+		w.recordRoutes()
+		w.recordNotices()
+	})
 }
 
 // lastFailover returns the newest matching failover, or nil.

@@ -154,7 +154,7 @@ func (cmd *command) neededReplicas() int {
 // this lag, or holdfast could not ask it for them.
 func (c *client) lackedReplicas(needed int, since, lag time.Duration) bool {
 	return needed > 0 && (c.loginRefused(since) || c.hadMaster(since, func(m *node) bool {
-		return c.w.steadyReplicas(m, since, lag) < needed || c.holdfast.couldNotUse(m, since) || m.wasPaused(since)
+		return c.w.steadyReplicas(m, since, lag) < needed || c.holdfast.couldNotUse(m, since) || m.wasPaused(since) || m.wasReplica(since)
 	}))
 }
 
