@@ -122,7 +122,9 @@ func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 	case lost(c.leftWithoutRunID):
 		return knownAs("missing-run-id-drops-connections")
 	}
-	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool { return u.refused && u.user == c || c.expiredAt >= u.ClosedAt() }))
+	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool {
+		return u.refused && (u.user == c || u.user == nil) || c.expiredAt >= u.ClosedAt()
+	}))
 }
 
 // sawPromotionOf reports whether the client's holdfast knows of a failover to u's node since u opened.

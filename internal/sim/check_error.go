@@ -128,7 +128,7 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 		case !v.Serving() || v.Master == master || since > at:
 		case master != "":
 			changed, master = since, v.Master
-		case i+1 == len(p.views) || p.w.net.TimeOf(p.views[i+1].Since) > max(since+sampleInterval, p.loopsStartedAt):
+		case i+1 == len(p.views) || p.w.net.TimeOf(p.views[i+1].Since) > p.loopsStartedAt:
 			master = v.Master
 		}
 	}
@@ -189,7 +189,8 @@ func (c *client) exceedsReplayBytes() bool {
 
 func (w *world) judgeTooLarge(cmd *command) verdict {
 	refused := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.refusal != "" })
-	return exemptAs("too-large-to-resend").when(cmd.notKept() && (refused || cmd.client.mayBeHeld(cmd.issuedAt)))
+	return exemptAs("too-large-to-resend").when(cmd.notKept() && (refused || cmd.client.mayBeHeld(cmd.issuedAt))).
+		or(knownAs("missing-run-id-drops-connections").when(cmd.notKept() && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return cmd.client.leftWithoutRunID(a.upstream) })))
 }
 
 func (w *world) judgeExecAbort(cmd *command) (v verdict) {

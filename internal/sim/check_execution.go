@@ -46,7 +46,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		retried := slices.ContainsFunc(c.pending, func(other *command) bool {
 			return slices.ContainsFunc(other.attempts, func(a *attempt) bool { return a.refusal != "" && a.repliedAt >= c.closedAt })
 		})
-		w.report(w.judgeAbandonedPop(c, run).or(knownAs("refused-command-outlives-client").when(retried || c.metFullNode(c.closedAt))), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
+		w.report(w.judgeAbandonedPop(c, run).or(knownAs("refused-command-outlives-client").when(retried || c.metFullNode(c.closedAt-slotTime))), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
 	}
 	if c.replicaOnly() && run.Entry != nil {
 		w.report(w.judgeMasterOnReplicaListener(run), "routing", "%v was applied on a listener with role: replica", cmd)

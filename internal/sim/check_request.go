@@ -21,7 +21,7 @@ type request struct {
 	at           time.Duration
 	switchover   *switchover             // nil after a crash
 	unlinked     bool                    // no replica had been receiving the writes of the master before its crash
-	afterRestart bool                    // the master was running as a master
+	afterRestart bool                    // the master was running as a master when holdfast checked it
 	failover     *sentinelmodel.Failover // that it has started, or nil
 }
 
@@ -35,7 +35,8 @@ func (w *world) onConnWrite(p *process, s *simnet.Socket, text string) {
 		} else {
 			w.count("requests")
 			m := w.master()
-			r.afterRestart = m.Running() && m.IsMaster()
+			killedAgain := m.term == m.restartedInTerm && m.restartedWith != redismodel.AppendOnly && r.at-m.killedAt < maxCheckAge && m.killedAt-m.StartedAt() < recoveryTime
+			r.afterRestart = (m.Running() || killedAgain) && m.IsMaster()
 			r.unlinked = !m.Running() && w.findNode(func(n *node) bool {
 				return n.wasBetween(m.killedAt-probeTime, m.killedAt, func(c condition) bool { return c.source == m })
 			}) == nil
@@ -82,7 +83,7 @@ func (w *world) checkRequest(r *request) {
 			return !master.History().Extends(n.stateAt(since).data) || n.Offset() > master.Offset() ||
 				master.restartedWith != redismodel.AppendOnly && n.hasStreamOfKilled(master) // nothing shows that their data is equal
 		}) == nil &&
-			master.StartedAt() < since-w.redis.LoadTime && !master.wasReplica(since) {
+			master.Running() && master.StartedAt() < since-w.redis.LoadTime && !master.wasReplica(since) {
 			w.violate("request", "%s asks for a failover, although %s runs and has all data", p.name, master.Host.Name)
 		}
 	default:

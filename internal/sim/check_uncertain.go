@@ -61,7 +61,7 @@ func (p *process) lacksCommandTable() bool {
 // judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.
 func (cmd *command) judgeSuspicion() verdict {
 	c := cmd.client
-	broken, silent, refusing := c.brokenUpstreams(cmd.failingSince), 0, map[*upstream]bool{}
+	broken, silent, refusing := c.brokenUpstreams(cmd.failingSince-sampleInterval), 0, map[*upstream]bool{}
 	for other := cmd; other != nil; other = other.previous { // holdfast counts for the whole pipeline
 		for _, a := range other.attempts {
 			if a.refusal == "" || other.tx == nil && strings.Contains(a.refusal, "NOREPLICAS") || other != cmd && a.at < cmd.failingSince || refusing[a.upstream] {
@@ -120,7 +120,7 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 	paused := slices.ContainsFunc(n.periods, func(d period) bool {
 		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
 	})
-	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at)
+	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at) && !a.Blackholed()
 	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
 }
 
@@ -165,7 +165,10 @@ func (w *world) answeredAfterSelection(a *attempt) bool {
 		since = a.at - probeTime
 	}
 	demoted := a.node.wasReplica(since) && (a.user == nil || !a.user.replicaOnly())
-	return demoted || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
+	revoked := w.lastFailover(func(f *failover) bool {
+		return f.New == a.node && f.promotedAt <= a.at && f.switchedAt == never && a.at <= f.endedAt && f.endedAt <= readAt
+	}) != nil
+	return demoted || revoked || w.mayBeReplaced(a.upstream, a.at, readAt) || a.by.mayBeInMinority(a.node, a.repliedAt)
 }
 
 // mayBeInMinority reports whether p has lacked most Sentinels, and master most replicas, since shortly

@@ -163,6 +163,9 @@ func (s *Socket) Reset() {
 // Blackhole drops all further packets of this connection, like a firewall that has lost its state.
 func (s *Socket) Blackhole() { s.blackholed, s.peer.blackholed = true, true }
 
+// Blackholed reports whether Blackhole has been called for either end.
+func (s *Socket) Blackholed() bool { return s.blackholed }
+
 // Break makes the connection fail at this end, as when its keepalives time out.
 func (s *Socket) Break() { s.fail(syscall.ETIMEDOUT) }
 
