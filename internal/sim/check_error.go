@@ -141,7 +141,8 @@ func (w *world) judgeExpiry(cmd *command) verdict {
 		return knownAs("reset-stops-replica-listener")
 	}
 	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
-		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0))
+		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0)).
+		or(knownAs("wait-starts-again").when(cmd.neededReplicas() > 0 && cmd.previous != nil && cmd.previous.mayHaveExpired()))
 }
 
 func (cmd *command) mayHaveExpired() bool {

@@ -68,7 +68,7 @@ func (w *world) checkResult(cmd *command, frame string) bool {
 		w.violate("state", "%v ran with %+v instead of %+v", cmd, run.state, cmd.state)
 	}
 	cmd.outcome, cmd.answeredBy, cmd.answeredAt = succeeded, run, w.net.Now()
-	c.lastResultAt = w.net.Now()
+	c.lastResultAt = run.at
 	if cmd.writes() {
 		c.writeSequence = run.sequence
 		w.checkAcknowledged(cmd, frame)

@@ -164,7 +164,11 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 		return
 	}
 	// Only a replication id that holdfast has seen shows that the replica has the master's earlier data.
-	unrecognizable := !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
+	// A master that was never promoted changes its id when its first replica connects.
+	newID := to.killedWithIDs[1] == "" && w.findNode(func(n *node) bool {
+		return n.wasBetween(to.killedAt-probeTime, to.killedAt-probeTime, func(c condition) bool { return c.source == to })
+	}) == nil
+	unrecognizable := newID || !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
 	// The replica has followed none of the master's processes since the one that wrote the snapshot.

@@ -61,7 +61,7 @@ func (p *process) lacksCommandTable() bool {
 // judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.
 func (cmd *command) judgeSuspicion() verdict {
 	c := cmd.client
-	broken, silent, refusing := c.brokenUpstreams(cmd.failingSince-sampleInterval), 0, map[*upstream]bool{}
+	broken, silent, refusing := c.brokenUpstreams(cmd.failingSince), 0, map[*upstream]bool{}
 	for other := cmd; other != nil; other = other.previous { // holdfast counts for the whole pipeline
 		for _, a := range other.attempts {
 			if a.refusal == "" || other.tx == nil && strings.Contains(a.refusal, "NOREPLICAS") || other != cmd && a.at < cmd.failingSince || refusing[a.upstream] {
@@ -127,6 +127,11 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 // leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked
 // the run id or the promotion of u's node.
 func (c *client) leftWithoutRunID(u *upstream) bool {
+	if i := slices.IndexFunc(c.process.views, (*sentinel.View).Serving); i >= 0 && u.openedAt < c.movedAt {
+		if first := c.process.views[i]; first.Master == u.node.Addr() && c.w.net.TimeOf(first.Since) > c.movedAt {
+			return true // it was handed to a process that had verified no master
+		}
+	}
 	return c.hadView(u.openedAt, func(v *sentinel.View) bool {
 		return v.Serving() && (v.RunID != u.node.RunID() || v.Promotion != c.process.view().Promotion && u.node.term == u.term) && v.Master == u.node.Addr()
 	}) &&

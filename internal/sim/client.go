@@ -44,7 +44,7 @@ type clientRecord struct {
 	connectedAt     time.Duration
 	busySince       time.Duration // since when it has had unanswered commands
 	lastReplyAt     time.Duration
-	lastResultAt    time.Duration // of the last reply that certainly came from a node
+	lastResultAt    time.Duration // when a node ran the last command whose result it has got
 	closeReason     string        // "" until holdfast closes it
 	ackedAtClose    int           // how many of its bytes TCP had acknowledged by then
 	confused        bool          // Redis has refused a change of state, so later commands have no defined result
