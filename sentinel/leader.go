@@ -12,6 +12,8 @@ import "fmt"
 type failoverLeader struct {
 	id      string // "" if no announcement is pending
 	failure string // why it will not announce the master, if known
+
+	replaced masterConfig // the accepted configuration before the promotion
 }
 
 // clearLeaderIfAnnounced stops waiting for the leader once any Sentinel's configuration names the
@@ -25,14 +27,15 @@ func (m *stateMachine) clearLeaderIfAnnounced(t sentinelTally) {
 // adoptEarlierPromotion handles two leaders that have promoted the same replica. If the later one is
 // lost or gives up, its epoch is never announced, but the earlier one's makes the promotion last.
 func (m *stateMachine) adoptEarlierPromotion(t sentinelTally) {
-	if m.leaderLostReason() == "" {
+	if m.leaderLostReason() == "" || m.activeFence() != nil {
 		return
 	}
 	var newest uint64
 	for _, r := range t.reachable {
 		newest = max(newest, r.epoch)
 	}
-	if newest < m.epoch && t.votesFor(m.addr, newest) >= t.majority() {
+	current := newest > m.leader.replaced.epoch || m.leader.replaced == masterConfig{m.addr, newest}
+	if current && newest < m.epoch && t.votesFor(m.addr, newest) >= t.majority() {
 		m.adoptConfig(m.addr, newest, "master in the newest Sentinel configuration")
 	}
 }
