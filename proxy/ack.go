@@ -157,7 +157,6 @@ func (l *loop) applyViewToAcks(backend *backend) {
 		}
 		if cc := acks.control; acks.requestInFlight() && cc != nil && cc.upstream == nil && sameMaster(cc.view, backend.view) {
 			l.closeControlConn(acks) // its handshake may be waiting for a probe that confirms the previous View
-			acks.requestView = backend.view
 			l.sendAckRequest(acks)
 		}
 		acks.view = backend.view

@@ -35,6 +35,9 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 	cc := acks.control
 	if cc == nil || !sameMaster(cc.view, acks.requestView) {
 		l.closeControlConn(acks)
+		if v := acks.backend.view; v.Serving() && sameMaster(v, acks.requestView) {
+			acks.requestView = v // a handshake cannot verify a superseded View
+		}
 		ctx, cancel := context.WithCancel(context.Background())
 		acks.control = &controlConn{tracker: acks, view: acks.requestView, cancel: cancel}
 		l.enqueueDial(dialRequest{role: roleControl, control: acks.control, backend: acks.backend, view: acks.requestView, ctx: ctx,
@@ -88,7 +91,7 @@ func (acks *ackTracker) barrier() []byte {
 // onControlConnDialed registers a new control connection and sends the current request on it.
 func (l *loop) onControlConnDialed(cc *controlConn, c *connect.Conn, err error) {
 	acks := cc.tracker
-	if cc != acks.control { // the dial was cancelled because the master changed
+	if cc != acks.control { // the dial was cancelled
 		return
 	}
 	if err == nil {

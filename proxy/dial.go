@@ -121,7 +121,7 @@ func (l *loop) startQueuedDials() {
 }
 
 // runDial opens one upstream and posts the result to the loop. It runs in its own goroutine,
-// bounded by the dial and handshake timeouts. A new View cancels it.
+// bounded by the dial and handshake timeouts. req.ctx cancels it.
 func (l *loop) runDial(req dialRequest) {
 	c, err := connect.Open(req.ctx, req.spec)
 	if !l.post(func(l *loop) { l.onDialed(req, &c, err) }) && c.FD >= 0 {
