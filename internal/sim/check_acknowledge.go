@@ -126,12 +126,12 @@ func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
 	w.report(worst, "max-unreplicated", "%v is sent, although %v has been unreplicated for %v", cmd, overdue, w.net.Now()-overdue.answeredAt)
 }
 
-// followsWrongPassword reports whether a login before cmd has failed. holdfast then leaves it to the
+// followsWrongPassword reports whether the last login before cmd has failed. holdfast then leaves it to the
 // node to refuse cmd.
 func (cmd *command) followsWrongPassword() bool {
 	for earlier := cmd.previous; earlier != nil; earlier = earlier.previous {
-		if slices.ContainsFunc(earlier.attempts, func(a *attempt) bool { return strings.HasPrefix(a.refusal, "-WRONGPASS") }) {
-			return true
+		if slices.Contains(earlier.args, "AUTH") {
+			return slices.ContainsFunc(earlier.attempts, func(a *attempt) bool { return strings.HasPrefix(a.refusal, "-WRONGPASS") })
 		}
 	}
 	return false

@@ -142,7 +142,7 @@ func (w *world) judgeExpiry(cmd *command) verdict {
 	}
 	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
 		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0)).
-		or(knownAs("wait-starts-again").when(cmd.neededReplicas() > 0 && cmd.previous != nil && cmd.previous.mayHaveExpired()))
+		or(knownAs("wait-starts-again").when(cmd.neededReplicas() > 0 && cmd.previous != nil && cmd.previous.waits.held > 0 && cmd.previous.mayHaveExpired()))
 }
 
 func (cmd *command) mayHaveExpired() bool {

@@ -173,7 +173,7 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 
 func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	promoted, r := f.New.(*node), w.requestOf(f.Failover)
-	if r != nil && r.switchover.succeeded() && r.switchover.selectedRestarted {
+	if r != nil && r.switchover.succeeded() && r.switchover.selectedRestarted && promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)) != nil {
 		return knownAs("switchover-accepts-restarted-replica")
 	}
 	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.at || f.Old.(*node).discarded(l.write.Entry, r.at) != nil) {

@@ -178,8 +178,7 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	w.report(v.or(knownAs("restart-check-ignores-unlisted-replica").when(unlisted)), "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }
 
-// hasStreamOfKilled reports whether n still has a replication id that holdfast has seen on the master's
-// previous process.
+// hasStreamOfKilled reports whether n still has a replication id of the master's previous process.
 func (n *node) hasStreamOfKilled(master *node) bool {
 	id := n.ReplicationIDs()[0]
 	return id != "" && slices.Contains(master.killedWithIDs[:], id)

@@ -125,7 +125,7 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 }
 
 // leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked
-// the run id or the promotion of u's node.
+// the run id or the promotion of u's node, as the first Views of a new process do.
 func (c *client) leftWithoutRunID(u *upstream) bool {
 	if i := slices.IndexFunc(c.process.views, (*sentinel.View).Serving); i >= 0 && u.openedAt < c.movedAt {
 		if first := c.process.views[i]; first.Master == u.node.Addr() && c.w.net.TimeOf(first.Since) > c.movedAt {
