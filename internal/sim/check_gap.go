@@ -22,6 +22,7 @@ import (
 type messageHistory struct {
 	published   []publication          // on a master, in order
 	subscribers map[string]*subscriber // by the name of the client
+	unnamed     []unnamedSubscription
 }
 
 type publication struct {
@@ -33,7 +34,7 @@ type subscriber struct {
 	subscriptions map[string][]*subscription // by channel, oldest first
 	judged        int                        // how many of the published messages
 	newest        map[*node]int              // by origin: the sequence of the last message received
-	lastNode      *redismodel.Node           // of its newest subscription
+	lastNode      *node                      // of its newest subscription
 }
 
 // subscription is one execution of SUBSCRIBE for a client.
@@ -62,20 +63,40 @@ func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
 	case strings.EqualFold(e.Args[0], "SUBSCRIBE") && !e.Conn.Socket.Peer().Closed():
 		name, _, _ := strings.Cut(e.Conn.Name, "-")
 		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
+		s := subscription{e.Conn.Socket.Peer(), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)}
+		w.pubsub.unnamed = append(w.pubsub.unnamed, unnamedSubscription{s, e.Conn, slices.Clone(e.Args[1:])})
+		w.assignSubscriptions()
+	}
+}
+
+// unnamedSubscription waits for the name of its connection, which a handshake may restore last.
+type unnamedSubscription struct {
+	subscription
+	conn     *redismodel.Conn
+	channels []string
+}
+
+func (w *world) assignSubscriptions() {
+	w.pubsub.unnamed = slices.DeleteFunc(w.pubsub.unnamed, func(u unnamedSubscription) bool {
+		name, _, _ := strings.Cut(u.conn.Name, "-")
+		if name == "" {
+			return u.socket.Closed()
+		}
 		s := w.subscriberNamed(name)
-		if !e.Node.IsMaster() && e.Node != s.lastNode { // this replica may be behind the last one
+		if !u.node.IsMaster() && u.node != s.lastNode { // this replica may be behind the last one
 			clear(s.newest)
 		}
-		s.lastNode = e.Node
-		all := s.subscriptions
-		for _, channel := range e.Args[1:] {
-			all[channel] = append(all[channel], &subscription{e.Conn.Socket.Peer(), w.nodeAt(e.Node.Addr()), w.net.Now(), len(w.pubsub.published)})
+		s.lastNode = u.node
+		for _, channel := range u.channels {
+			s.subscriptions[channel] = append(s.subscriptions[channel], &u.subscription)
 		}
-	}
+		return true
+	})
 }
 
 // checkGap checks that a message is new and in order, and that the client has the earlier ones.
 func (w *world) checkGap(c *client, channel, text string) {
+	w.assignSubscriptions()
 	s, published, sequence := w.subscriberNamed(c.name), w.pubsub.published, w.executions
 	if publish := w.commandOf(text); publish != nil && len(publish.runs) > 0 {
 		run := publish.runs[0]
