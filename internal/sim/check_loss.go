@@ -163,7 +163,7 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 	if f != nil && s.byHoldfast && s.roleSince >= f.electedAt && s.roleSince < f.promotion() && w.requestOf(f.Failover) != nil {
 		return w.judgeSwitchoverLoss(l, f, w.requestOf(f.Failover)) // it demotes the master before the promotion
 	}
-	superseded := f != nil && w.lastFailover(func(g *failover) bool { return g.Epoch > f.Epoch && g.switchedAt <= l.write.at }) != nil
+	superseded := f != nil && w.lastFailover(func(g *failover) bool { return g.Epoch > f.Epoch && g.promotion() <= l.write.at }) != nil
 	if f != nil && f.promotedAt <= s.at && (f.endedAt >= s.roleSince && !superseded || f.promotedAt >= l.write.at) {
 		l.failover = f
 		return w.judgeFailoverLoss(l, f)
