@@ -155,9 +155,20 @@ func TestHoldfastDiesAtEachStepOfRequest(t *testing.T) {
 	}
 }
 
-// With on_crash: request, a new connection waits for a probe under the View that it was dialed for.
+// runWithVerifiedDials runs a scenario with acknowledge, and with each setting under which a new
+// connection waits for a probe of the View that it was dialed for.
+func runWithVerifiedDials(t *testing.T, script func(*scenario)) {
+	t.Run("on_crash", func(t *testing.T) {
+		runScenario(t, config.Shared, script, withRequests, withListener("acknowledge: 1"))
+	})
+	t.Run("lineage", func(t *testing.T) {
+		requireLineage := func(s *settings) { s.sections[0] = "failover: {lineage: require}" }
+		runScenario(t, config.Shared, script, withProcedures, requireLineage, withListener("acknowledge: 1"))
+	})
+}
+
 func TestAcknowledgeSurvivesNewViewDuringDial(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) {
+	runWithVerifiedDials(t, func(s *scenario) {
 		c := s.dialChecked(0, 0)
 		c.do(c.get)
 		s.net.Sleep(recoveryTime)
@@ -168,5 +179,32 @@ func TestAcknowledgeSurvivesNewViewDuringDial(t *testing.T) {
 		s.abortFailover()
 		s.net.Sleep(5 * tick)
 		s.require(write.outcome == succeeded, "the write is not confirmed")
-	}, withRequests, withListener("acknowledge: 1"))
+	})
+}
+
+func TestAcknowledgeReconnectsForWriteOfEarlierView(t *testing.T) {
+	runWithVerifiedDials(t, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		s.net.Sleep(recoveryTime)
+		c.do(c.overwrite)
+		for _, n := range s.nodes[1:] {
+			n.Freeze()
+		}
+		write := c.send(c.overwrite)[0]
+		s.net.Sleep(tick)
+		s.fenceMaster()
+		s.abortFailover()
+		s.net.Sleep(tick)
+		s.require(write.outcome == unanswered, "the write is answered without a replica")
+		for _, u := range s.holdfasts[0].upstreams {
+			if u.control {
+				u.Break()
+			}
+		}
+		for _, n := range s.nodes[1:] {
+			n.Thaw()
+		}
+		s.net.Sleep(5 * tick)
+		s.require(write.outcome == succeeded, "the write is not confirmed")
+	})
 }
