@@ -87,7 +87,7 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 	return violation
 }
 
-// maxRefusals is how often holdfast sends a command to a master that says that it is none.
+// maxRefusals is how many refusals and broken connections in a row holdfast hides from a client.
 const maxRefusals = 10
 
 // judgeRefusal judges an error that a node has returned for this very command.
@@ -108,7 +108,7 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 			or(knownAs("reload-forgets-promotion").when(!early(c.process)))
 	case "READONLY", "LOADING", "MASTERDOWN", "UNBLOCKED":
 		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).
-			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts)+c.brokenUpstreams(cmd.failingSince) >= maxRefusals))
+			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts)+c.brokenUpstreams(cmd.failingSince) > maxRefusals))
 	case "NOSCRIPT":
 		return knownAs("restarted-master-lacks-scripts").when(slices.ContainsFunc(w.commands, func(other *command) bool {
 			// After one such error, holdfast takes the script for flushed.

@@ -101,6 +101,9 @@ func (w *world) measureWait(c *client) {
 	case c.othersLoginRefused():
 		t.otherLogin, t.indirect = t.otherLogin+sampleInterval, true
 		w.measureHold(c)
+	case !cmd.hasToken() && c.mayAwaitNaming(cmd.issuedAt):
+		t.indirect = true
+		w.measureHold(c)
 	default:
 		t.unexplained += sampleInterval
 	}
@@ -114,6 +117,14 @@ func (c *client) mayAwait(u *upstream) bool {
 	p, now := c.process, c.w.net.Now()
 	silent := u.Retransmitting() || u.node.was(now-sampleInterval, func(c condition) bool { return c.silent || c.paused })
 	return silent && (!p.serving || p.view().Master == u.node.Addr() || c.replicaOnly() || c.listener.Reads != config.FromMaster)
+}
+
+// mayAwaitNaming reports whether a silent connection that may be the client's has a command that names
+// it, sent at since or later.
+func (c *client) mayAwaitNaming(since time.Duration) bool {
+	return c.hadUpstream(c.w.net.Now(), func(u *upstream) bool {
+		return len(u.unanswered) > 0 && u.unanswered[0].naming && u.unanswered[0].at >= since && c.mayAwait(u)
+	})
 }
 
 // mayAwaitConfirmation applies the times of "Unconfirmed replies" in docs/acknowledge.md.
@@ -160,7 +171,7 @@ func (w *world) measureHold(c *client) {
 			servedAt = max(servedAt, u.openedAt)
 		}
 	}
-	behindOwn := c.hadUpstream(w.net.Now(), func(u *upstream) bool { return len(u.unanswered) > 0 && u.unanswered[0].naming && c.mayAwait(u) })
+	behindOwn := c.mayAwaitNaming(0)
 	for _, cmd := range c.pending[:c.complete] {
 		t := &cmd.waits
 		if t.restartedAt < servedAt {
