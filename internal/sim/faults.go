@@ -130,10 +130,10 @@ func (w *world) injectAfter(d time.Duration, inject func(*world) bool) {
 }
 
 // startFailover sends SENTINEL FAILOVER, or runs holdfast switchover. It usually waits for a healthy
-// cluster, as an operator should.
+// cluster, as an operator should: otherwise Sentinel may promote a node that has missed confirmed writes.
 func (w *world) startFailover() {
 	s := simnet.Pick(w.rand, w.sentinels...)
-	if w.cluster.Current() != nil || !s.Running() || !w.healthy() && !w.rand.OneIn(20) || w.switchingOver() {
+	if w.cluster.Current() != nil || !s.Running() || !w.healthy() && (!w.rand.OneIn(20) || w.losesNothing) || w.switchingOver() {
 		return
 	}
 	if w.switchovers && !w.rand.OneIn(5) {
