@@ -265,6 +265,10 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 	if addr == m.addr && epoch == m.epoch {
 		return
 	}
+	if addr == m.addr && epoch < m.epoch {
+		m.lowerEpoch(epoch, reason)
+		return
+	}
 	if addr != m.addr && m.addr != "" {
 		m.retireMaster(epoch)
 	}
@@ -296,6 +300,15 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 		m.masterChangedAt = m.now
 	}
 	maps.DeleteFunc(m.probes, func(probed string, _ probeResult) bool { return probed != addr && !m.isCandidate(probed) })
+}
+
+// lowerEpoch accepts an older epoch for the same master. That ends no failover, so the fences stay.
+func (m *stateMachine) lowerEpoch(epoch uint64, reason string) {
+	m.epoch, m.adoptReason, m.adoptedAt, m.leader = epoch, reason, m.now, failoverLeader{}
+	for addr, old := range m.oldMasters { // otherwise no report could show their demotion
+		old.epoch = min(old.epoch, epoch)
+		m.oldMasters[addr] = old
+	}
 }
 
 // maxMinorityVeto is how long a single Sentinel can keep a master in place against the majority. A

@@ -20,6 +20,7 @@ type fence struct {
 	promotableAt   time.Time // earliest time at which the candidate may be promoted
 	promotedAt     time.Time // when the promotion was first seen
 	staleSentinels []string  // addresses of Sentinels that may revert the promotion
+	contested      bool      // another leader has selected a different replica, and may demote this one
 	reason         string
 	expired        bool // the deadline has passed; polls do not raise the fence again
 }
@@ -107,6 +108,11 @@ func (m *stateMachine) setCandidate(f *fence, candidate string) {
 			f.promotableAt = m.now
 		}
 		f.staleSentinels = m.sentinelsWithStaleRole(candidate)
+		for _, other := range m.fences {
+			if !other.expired && other.candidate != "" && other.candidate != candidate {
+				f.contested, other.contested = true, true
+			}
+		}
 	}
 }
 

@@ -68,7 +68,7 @@ type stateMachine struct {
 	epoch           uint64
 	adoptReason     string               // why it was accepted
 	adoptedAt       time.Time            // when it was accepted
-	masterChangedAt time.Time            // like adoptedAt, but zero for the first master, whose failover may have begun earlier
+	masterChangedAt time.Time            // when the result of a failover was last accepted; zero for the first master, whose failover may have begun earlier
 	served          bool                 // this master has been served since it was accepted
 	lastRunID       string               // run id of the master when it was last served
 	overtakenAt     time.Time            // earliest time at which another node may have been promoted, or zero
@@ -185,6 +185,7 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 	for _, clone := range m.clonesOf(s) {
 		m.queueLog(levelWarn, "duplicate id", "%s", cloneMessage(s, clone))
 	}
+	m.checkLeaderReset(r)
 	switch {
 	case m.foreign[r.via]:
 		m.counts.RejectedReports["another group"]++
@@ -194,7 +195,6 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 		m.syncFence(r)
 		m.recordRejectedReport(r)
 	}
-	m.checkLeaderReset(r)
 	m.updateState()
 }
 

@@ -89,7 +89,7 @@ const (
 // holdfast back (see adoptMajorityConfig).
 func (m *stateMachine) handlePromotion(f *fence) {
 	f.markPromoted(m.now, m.opts.fenceTimeout)
-	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && f.epoch > m.epoch && !m.isBlockedOldMaster(f.candidate, f.epoch) {
+	if m.opts.release == config.Promoted && len(f.staleSentinels) == 0 && !f.contested && f.epoch > m.epoch && !m.isBlockedOldMaster(f.candidate, f.epoch) {
 		replaced := masterConfig{m.addr, m.epoch}
 		m.adoptConfig(f.candidate, f.epoch, "promoted by the Sentinel that leads the failover")
 		m.leader = failoverLeader{id: f.leaderID, replaced: replaced}
