@@ -147,7 +147,7 @@ func (m *stateMachine) revertRiskReason() string {
 		return ""
 	}
 	for _, addr := range m.staleSentinels {
-		if s := m.sentinels[addr]; s != nil && m.isRecent(s.report) && s.report.epoch < m.epoch {
+		if s := m.sentinels[addr]; s != nil && m.isRecent(s.report) && s.report.epoch < m.epoch && s.report.addr != m.addr {
 			return fmt.Sprintf("%s has not yet learned that %s was promoted, and may demote it as an old master", s, m.addr)
 		}
 	}
