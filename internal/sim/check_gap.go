@@ -35,6 +35,8 @@ type subscriber struct {
 	judged        int                        // how many of the published messages
 	newest        map[*node]int              // by origin: the sequence of the last message received
 	lastNode      *node                      // of its newest subscription
+	receivedAt    time.Duration              // of its last message
+	receivedFrom  *node                      // lastNode then
 }
 
 // subscription is one execution of SUBSCRIBE for a client.
@@ -83,9 +85,6 @@ func (w *world) assignSubscriptions() {
 			return u.socket.Closed()
 		}
 		s := w.subscriberNamed(name)
-		if !u.node.IsMaster() && u.node != s.lastNode { // this replica may be behind the last one
-			clear(s.newest)
-		}
 		s.lastNode = u.node
 		for _, channel := range u.channels {
 			s.subscriptions[channel] = append(s.subscriptions[channel], &u.subscription)
@@ -98,6 +97,10 @@ func (w *world) assignSubscriptions() {
 func (w *world) checkGap(c *client, channel, text string) {
 	w.assignSubscriptions()
 	s, published, sequence := w.subscriberNamed(c.name), w.pubsub.published, w.executions
+	if c.replicaOnly() && s.lastNode != s.receivedFrom && c.subscribedAt[channel] >= s.receivedAt {
+		clear(s.newest) // the client itself has subscribed on another replica, which may be behind
+	}
+	s.receivedFrom, s.receivedAt = s.lastNode, w.net.Now()
 	if publish := w.commandOf(text); publish != nil && len(publish.runs) > 0 {
 		run := publish.runs[0]
 		if run.sequence <= s.newest[run.node] {

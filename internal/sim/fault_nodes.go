@@ -49,9 +49,6 @@ func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
 	w.net.Logf("fault", "kill %s for %v", n.Host.Name, d)
 	n.Kill()
 	n.killedAt, n.killedWithIDs = w.net.Now(), n.ReplicationIDs()
-	if n.killedAt-n.StartedAt() < recoveryTime { // its id changes with its first replica, and holdfast may have missed that
-		n.killedWithIDs = [2]string{}
-	}
 	w.nodeFault(n, killed, d, func() {
 		n.term++
 		n.restarts++

@@ -270,6 +270,21 @@ func TestRestartedMasterIsComparedWithReplicaOfEarlierProcess(t *testing.T) {
 	}, withRequests)
 }
 
+// The master gets a new replication id with its first replica, and crashes before the next probe.
+func TestRestartedMasterIsComparedWithItsFirstReplica(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.net.Partition(s.first.Host, s.second.Host)
+		s.killNode(s.first, ms, redismodel.AppendOnly)
+		s.net.Sleep(2 * recoveryTime)
+		s.net.Heal()
+		s.await("the full sync", func() bool { return s.second.LinkUp() && s.second.ReplicationIDs()[0] == s.first.ReplicationIDs()[0] })
+		s.net.Partition(s.first.Host, s.second.Host) // so that it keeps the data
+		s.killNode(s.first, ms, redismodel.Empty)
+		s.keepWriting(0)
+		s.net.Sleep(recoveryTime)
+	}, withRequests, withNodes(2), func(s *settings) { s.redis.SyncDelay = 0 })
+}
+
 // The restart falls between two probes, and holdfast has no other connection that would show it.
 func TestBusyMasterIsNotVerified(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {

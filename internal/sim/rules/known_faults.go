@@ -19,6 +19,7 @@ var KnownFaults = []KnownFault{
 	{"new-process-ignores-stale-sentinel", 1, "TestReloadKeepsHoldForStaleSentinel", "a process that starts after a promotion does not wait for a Sentinel that is about to revert it"},
 	{"restart-check-ignores-unlisted-replica", 1, "TestRestartedMasterIsComparedWithOldMaster", "a restarted master is not compared with a replica that the Sentinels do not list"},
 	{"restart-check-forgets-earlier-process", 1, "TestRestartedMasterIsComparedWithReplicaOfEarlierProcess", "after several restarts, a master is not compared with a replica that still has the data of an earlier process"},
+	{"restart-check-misses-new-id", 1, "TestRestartedMasterIsComparedWithItsFirstReplica", "a restarted master is not compared with a replica whose replication id no probe has seen"},
 	{"late-configuration-ends-fence", 1, "TestFenceOutlastsNewsOfEarlierFailover", "learning of a missed failover ends the fence of the next one"},
 	{"busy-master-passes-restart-check", 1, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
