@@ -304,11 +304,13 @@ func (m *stateMachine) adoptConfig(addr string, epoch uint64, reason string) {
 
 // lowerEpoch accepts an older epoch for the same master. That ends no failover, so the fences stay.
 func (m *stateMachine) lowerEpoch(epoch uint64, reason string) {
-	m.epoch, m.adoptReason, m.adoptedAt, m.leader = epoch, reason, m.now, failoverLeader{}
-	for addr, old := range m.oldMasters { // otherwise no report could show their demotion
-		old.epoch = min(old.epoch, epoch)
-		m.oldMasters[addr] = old
+	if m.leader.id != "" && epoch > m.leader.replaced.epoch { // the epochs of rebuilt Sentinels cannot be compared
+		for addr, old := range m.oldMasters { // otherwise no report could show their demotion
+			old.epoch = min(old.epoch, epoch)
+			m.oldMasters[addr] = old
+		}
 	}
+	m.epoch, m.adoptReason, m.adoptedAt, m.leader = epoch, reason, m.now, failoverLeader{}
 }
 
 // maxMinorityVeto is how long a single Sentinel can keep a master in place against the majority. A

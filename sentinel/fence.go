@@ -108,6 +108,7 @@ func (m *stateMachine) setCandidate(f *fence, candidate string) {
 			f.promotableAt = m.now
 		}
 		f.staleSentinels = m.sentinelsWithStaleRole(candidate)
+		f.contested = f.contested || m.leader.id != "" && m.leader.id != f.leaderID && candidate != m.addr
 		for _, other := range m.fences {
 			if !other.expired && other.candidate != "" && other.candidate != candidate {
 				f.contested, other.contested = true, true
@@ -175,6 +176,9 @@ func (m *stateMachine) updateOvertaken(maybePartitioned bool) {
 // markPromoted records that the candidate was promoted. It restarts the fence timeout, because the
 // Sentinels are unlikely to revert a promotion.
 func (f *fence) markPromoted(now time.Time, timeout time.Duration) {
+	if f.contested { // with release: promoted, fence_timeout may be too short for an announcement
+		timeout = max(timeout, propagationTimeout)
+	}
 	if f.promotedAt.IsZero() {
 		f.promotedAt, f.deadline = now, now.Add(timeout)
 		if now.Before(f.promotableAt) {
