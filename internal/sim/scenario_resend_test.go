@@ -4,6 +4,7 @@ package sim
 
 import (
 	"bytes"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,4 +65,20 @@ func TestWaitHidesErrorOfDemotedMaster(t *testing.T) {
 		s.first.ReplicaOf(s.second.Addr())
 		c.doExpect("WAIT 1 100", intReply(0))
 	})
+}
+
+// The transaction is behind a refused write, and its first commands are beyond limits.replay_bytes.
+func TestTransactionIsNotResentWithoutSomeCommands(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, value := s.dial(), strings.Repeat("v", 3000)
+		c.doExpect("SET x "+strings.Repeat(value, 100), replyOK) // for a connection of its own
+		s.first.ReplicaOf(s.second.Addr())
+		c.send("SET x "+strings.Repeat(value, 100), "MULTI", "SET a "+value, "SET b "+value)
+		s.net.Sleep(tick)
+		s.first.ReplicaOf("")
+		c.expect("-MASTERDOWN", replyOK, "-UNCERTAIN", "-UNCERTAIN")
+		c.doExpect("SET c v", "+QUEUED")
+		c.doExpect("EXEC", "-EXECABORT")
+		c.doExpect("GET c", "$-1")
+	}, func(s *settings) { s.sections[1] = "limits: {loops: 1, replay_bytes: 4KiB}" })
 }

@@ -187,7 +187,8 @@ func (q *Queue) markReadOnlyTxQueued(statuses []TxStatus, state *command.State, 
 func (q *Queue) SkipReply(reply []byte, t *command.Table, inMulti bool) {
 	e, cmd := q.Current(), q.CurrentCommand()
 	failed := len(reply) > 0 && reply[0] == '-'
-	ev := Evidence{Table: t, Refused: failed && (!e.AllowsCustomErrors(cmd, t) || q.inTransaction(inMulti)) || bytes.HasPrefix(reply, []byte("+QUEUED"))}
+	inTx := q.inTransaction(inMulti)
+	ev := Evidence{Table: t, Refused: failed && (!e.AllowsCustomErrors(cmd, t) || inTx) || bytes.HasPrefix(reply, []byte("+QUEUED"))}
 	if e.Kind == command.Exec && !ev.Refused {
 		ev.Tx = TxExecuting
 	}
@@ -196,6 +197,7 @@ func (q *Queue) SkipReply(reply []byte, t *command.Table, inMulti bool) {
 	case e.Fate(cmd, ev) != Uncertain:
 	case e.Kind == command.Exec:
 		e.Flags &^= Retry // the transaction ran; Recover handles it as a whole
+	case inTx: // Recover aborts the transaction, which would otherwise run without this command
 	default:
 		e.Answer(ReplyUncertain)
 	}
