@@ -253,6 +253,8 @@ func (s *ReplicaSelector) avoidOldMaster(master *View, stats *MasterStats) {
 	})
 	if s.oldMaster != "" && (changed || unfinished) {
 		s.avoid(s.oldMaster, s.oldMaster+" was the master until a moment ago")
+	} else {
+		s.oldMaster = "" // a later failover does not concern it
 	}
 }
 

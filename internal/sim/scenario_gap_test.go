@@ -115,3 +115,18 @@ func TestPromotedReplicaGetsNoNewClient(t *testing.T) {
 		s.dial().doExpect("HELLO 3 AUTH "+holdfastUser+" "+s.passwords[holdfastUser], "-MASTERDOWN no ")
 	}, replicaRole, withMaxWait(shortWait), func(s *settings) { s.logins, s.sentinel.ConvertAfter = true, time.Hour })
 }
+
+func TestAbortedFailoverKeepsSubscriberOnEarlierMaster(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		s.fenceMaster()
+		s.finishFailover()
+		s.await("the old master to serve reads", func() bool { return s.replicaView().Serving() && s.replicaView().Master == s.first.Addr() })
+		c := s.dialSubscriber()
+		s.fenceMaster()
+		s.net.Sleep(time.Second)
+		s.paused.Abort()
+		s.awaitServing(s.second)
+		s.onNode(s.second, "PUBLISH ch later")
+		c.expect(message("later"))
+	}, replicaRole)
+}
