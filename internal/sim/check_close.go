@@ -146,7 +146,10 @@ func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
 		late := w.net.Now()-at > longWait || u.node.was(at-probeTime, func(c condition) bool { return c.silent })
 		return at > 0 && (c.loginRefused(at) || w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || late))
 	}
-	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed)))
+	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed))).
+		or(knownAs("busy-master-passes-restart-check").when(c.hadUpstream(since, func(u *upstream) bool {
+			return u.BrokeAt() > 0 && u.node.term != u.term && u.node.was(u.node.StartedAt(), func(c condition) bool { return c.busy })
+		})))
 }
 
 // checkEOF checks a connection that has ended.
@@ -173,7 +176,7 @@ func (w *world) checkHalfClose(c *client) {
 	closedByNode := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
 		return a.repliedAt == never && a.Peer().Closed() && a.Peer().ClosedAt() < a.ClosedAt()
 	})
-	attaching := cmd.neededReplicas() > 0 && cmd.issuedAt < w.nodes[0].periods[0].start+attachTime
+	attaching := cmd.neededReplicas() > 0 && cmd.issuedAt < max(w.nodes[0].periods[0].start, c.process.startedAt)+attachTime // the process has not counted the replicas yet
 	v := correct.when(closedByNode || cmd.blocks()).or(exemptAs("left-while-held").when(attaching || c.mayBeHeld(cmd.issuedAt)))
 	w.report(v, "half-close", "%v was sent before the FIN, and has no reply", cmd)
 }

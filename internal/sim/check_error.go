@@ -58,7 +58,8 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 		case says("before replicas confirmed"):
 			return w.judgeUnconfirmed(cmd)
 		case says("hold.max_bytes"):
-			return correct.when(cmd.exceedsHoldBytes() || cmd.followsRefused())
+			return correct.when(cmd.exceedsHoldBytes() || cmd.followsRefused()).
+				or(knownAs("refused-login-delays-other-clients").when(c.othersLoginRefused() && c.written-c.writtenWhenIdle > int(c.process.cfg.Hold.MaxBytes)))
 		case says("too large to be resent"):
 			return w.judgeTooLarge(cmd)
 		}

@@ -185,7 +185,8 @@ func (p *process) mayBeInMinority(master *node, at time.Duration) bool {
 			missed++
 		}
 	}
-	return 2*missed > len(w.sentinels) && 2*w.steadyReplicas(master, at-recoveryTime, never) < len(w.nodes)-1
+	busy := master.was(at-sampleInterval, func(c condition) bool { return c.busy }) // it does not report its replicas
+	return 2*missed > len(w.sentinels) && (busy || 2*w.steadyReplicas(master, at-recoveryTime, never) < len(w.nodes)-1)
 }
 
 // mayBeReplaced reports whether a failover that had not ended at from may have promoted another node

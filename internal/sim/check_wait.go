@@ -101,7 +101,7 @@ func (w *world) measureWait(c *client) {
 	case c.othersLoginRefused():
 		t.otherLogin, t.indirect = t.otherLogin+sampleInterval, true
 		w.measureHold(c)
-	case !cmd.hasToken() && c.mayAwaitNaming(cmd.issuedAt):
+	case !cmd.hasToken() && c.mayAwaitOwnCommand(cmd.issuedAt):
 		t.indirect = true
 		w.measureHold(c)
 	default:
@@ -119,11 +119,11 @@ func (c *client) mayAwait(u *upstream) bool {
 	return silent && (!p.serving || p.view().Master == u.node.Addr() || c.replicaOnly() || c.listener.Reads != config.FromMaster)
 }
 
-// mayAwaitNaming reports whether a silent connection that may be the client's has a command that names
-// it, sent at since or later.
-func (c *client) mayAwaitNaming(since time.Duration) bool {
+// mayAwaitOwnCommand reports whether a silent connection that may be the client's has a command of
+// holdfast, sent at since or later.
+func (c *client) mayAwaitOwnCommand(since time.Duration) bool {
 	return c.hadUpstream(c.w.net.Now(), func(u *upstream) bool {
-		return len(u.unanswered) > 0 && u.unanswered[0].naming && u.unanswered[0].at >= since && c.mayAwait(u)
+		return len(u.unanswered) > 0 && u.unanswered[0].own && u.unanswered[0].at >= since && c.mayAwait(u)
 	})
 }
 
@@ -157,10 +157,13 @@ func (w *world) measureHold(c *client) {
 	if p := c.process; c.replicaOnly() || c.acknowledges() && p.serving { // each new node can start the wait again
 		servedAt = max(servedAt, p.changedAt)
 	}
+	end := never
 	c.hadView(head.issuedAt, func(v *sentinel.View) bool { // a master that fails while the client connects to it
-		if at := w.net.TimeOf(v.Since); v.Serving() && w.nodeAt(v.Master).wasBetween(at, at+sampleInterval, isSilent) {
+		at := w.net.TimeOf(v.Since)
+		if v.Serving() && (at <= end && end < at+sampleInterval || w.nodeAt(v.Master).wasBetween(at, at+sampleInterval, isSilent)) {
 			servedAt = max(servedAt, at)
 		}
+		end = at
 		return false
 	})
 	for _, u := range slices.Backward(c.holdfast.upstreams) {
@@ -171,7 +174,7 @@ func (w *world) measureHold(c *client) {
 			servedAt = max(servedAt, u.openedAt)
 		}
 	}
-	behindOwn := c.mayAwaitNaming(0)
+	behindOwn := c.mayAwaitOwnCommand(0)
 	for _, cmd := range c.pending[:c.complete] {
 		t := &cmd.waits
 		if t.restartedAt < servedAt {
@@ -196,9 +199,8 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return violation
 	case t.held > limit && c.tunnel() && c.hadUpstream(cmd.issuedAt, func(u *upstream) bool { return u.openedAt >= c.connectedAt }):
 		return knownAs("tunnel-ignores-max-wait")
-	case t.stretch <= 2*connectLimit && t.absent < t.stretch && (t.stretch > connectLimit || t.absent > limit) &&
-		(c.acknowledges() || cmd.script != "" && w.minReplicas > 0 || c.metFullNode(cmd.issuedAt) || cmd.args[0] == "SELECT" && c.listener.Mode == config.Shared):
-		return knownAs("wait-starts-again") // after the wait for replicas, or for one of several connections
+	case t.stretch <= 2*connectLimit && (t.stretch > connectLimit || t.absent > limit) && cmd.mayWaitTwice():
+		return knownAs("wait-starts-again")
 	case (t.stretch > connectLimit || t.absent > limit) && t.behindOwn > 0 && t.stretch-t.behindOwn <= connectLimit:
 		return knownAs("unsent-command-has-no-deadline")
 	case t.absent > limit, t.stretch > connectLimit:
@@ -215,6 +217,19 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return exemptAs("silent-node")
 	}
 	return correct
+}
+
+// mayWaitTwice reports whether cmd, or a command before it, has had a master, but may have waited for
+// replicas, for one of several connections, or for a switchover to begin.
+func (cmd *command) mayWaitTwice() bool {
+	c, withMaster := cmd.client, cmd.waits.stretch-cmd.waits.absent
+	for first := cmd; first != nil && first.waits.held > 0 && withMaster > 0; first = first.previous {
+		if c.acknowledges() || first.script != "" && c.w.minReplicas > 0 || c.metFullNode(cmd.issuedAt) ||
+			first.args[0] == "SELECT" && c.listener.Mode == config.Shared || first.guards != nil && c.w.switchovers && withMaster <= watchPause {
+			return true
+		}
+	}
+	return false
 }
 
 // checkWait judges the wait of a client's oldest command.

@@ -20,6 +20,7 @@ func (w *world) nodeFault(n *node, c cause, d time.Duration, undo func()) {
 	n.endFault = func() {
 		timer.Stop()
 		undo()
+		w.recordConditions() // the next fault may come before the next sample
 		n.faulty = false
 		end(w.redis.LoadTime + time.Second)
 	}

@@ -38,7 +38,7 @@ type attempt struct {
 	completeAt time.Duration // of its last byte, or never
 	repliedAt  time.Duration // when the whole reply had reached holdfast's socket, or never
 	refusal    string        // the reply, if it is an error
-	naming     bool          // it names its connection
+	own        bool          // holdfast names the connection with it, or aborts a transaction
 	owners     int           // how many commands it may belong to; can exceed 1 without a token
 }
 
@@ -185,7 +185,7 @@ func (a *attempt) matchByText(frame string) {
 		return
 	}
 	name := words[0].Text
-	a.naming = name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
+	a.own = strings.HasPrefix(name, "HOLDFAST.") || name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
 	if a.control = a.control || name == "ROLE"; a.control {
 		return
 	}

@@ -120,7 +120,7 @@ func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
 		!promoted.followed(old, s.startedAt, f.electedAt, never) || w.wasCut(promoted.Host, old.Host, s.startedAt, never)
 	return exemptAs("switchover-interrupted").when(interrupted).
 		or(knownAs("switchover-with-lag-needs-copy").when(promoted.wasBetween(s.startedAt, f.promotion(), func(c condition) bool { return c.delay > ms }))).
-		or(knownAs("switchover-ignores-hidden-replica").when(!promoted.Announced()))
+		or(knownAs("switchover-ignores-hidden-replica").when(!promoted.Announced() || promoted.wasBetween(s.startedAt-probeTime, s.startedAt, func(c condition) bool { return c.master })))
 }
 
 // checkDemotionUndone checks that a switchover that has ended does not leave its demotion of the master
