@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
 )
 
 // dialPubSub returns a subscriber that may send other commands, and a publisher.
@@ -130,4 +131,20 @@ func TestDisconnectedSubscriberIsClosedWithEarlyRelease(t *testing.T) {
 		publisher.publishFor(5 * time.Second)
 		s.require(subscriber.c.closed, "the subscriber is still connected")
 	}, func(s *settings) { s.sections[0] = "failover: {release: promoted}" })
+}
+
+// The new process finds the replica without the restarted master's data, and stops checking it.
+func TestFullSyncAfterReloadClosesSubscriber(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		subscriber := s.dialChecked(0, 1)
+		subscriber.do(subscriber.subscribeAndRead)
+		for len(subscriber.subscribed) < len(channels) {
+			subscriber.do(subscriber.subscribeToAll)
+		}
+		s.killNode(s.first, ms, redismodel.Empty)
+		s.net.Sleep(2 * ms)
+		s.await("a full sync", func() bool { return s.first.FullSyncs() > 0 })
+		s.reload(s.holdfasts[0], 1)
+		s.dialChecked(0, 0).publishFor(2 * time.Second)
+	}, func(s *settings) { s.listeners, s.redis.SyncDelay = append(s.listeners, "role: replica"), 100*ms })
 }
