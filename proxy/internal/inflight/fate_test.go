@@ -137,6 +137,20 @@ func TestSkipReply(t *testing.T) {
 	}
 }
 
+func TestCommandThatRanAfterRefusedMultiIsNotResent(t *testing.T) {
+	for cmd, reply := range map[string]string{"INCR b": ":1\r\n", "EVAL script 0": "-ERR after a write\r\n"} {
+		q := sentQueue("SET a 1", "MULTI", cmd)
+		q.MarkForRetry()
+		q.SkipReply([]byte("-NOPERM no\r\n"), testTable, false)
+		q.SkipReply([]byte(reply), testTable, false)
+		next := &Queue{}
+		q.Recover(next, Loss{Evidence: Evidence{Table: testTable}})
+		if got, want := describe(next), "SET a 1, MULTI, uncertain"; got != want {
+			t.Errorf("%s: recovered as %q, want %q", cmd, got, want)
+		}
+	}
+}
+
 func TestCanReroute(t *testing.T) {
 	for sent, want := range map[string]bool{"GET a, SELECT 1": true, "GET a, SET a 1": false} {
 		if got := sentQueue(strings.Split(sent, ", ")...).CanReroute(testTable); got != want {

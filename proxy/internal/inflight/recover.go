@@ -187,17 +187,19 @@ func (q *Queue) markReadOnlyTxQueued(statuses []TxStatus, state *command.State, 
 func (q *Queue) SkipReply(reply []byte, t *command.Table, inMulti bool) {
 	e, cmd := q.Current(), q.CurrentCommand()
 	failed := len(reply) > 0 && reply[0] == '-'
-	inTx := q.inTransaction(inMulti)
-	ev := Evidence{Table: t, Refused: failed && (!e.AllowsCustomErrors(cmd, t) || inTx) || bytes.HasPrefix(reply, []byte("+QUEUED"))}
+	ev := Evidence{Table: t, Refused: failed && (!e.AllowsCustomErrors(cmd, t) || q.inTransaction(inMulti)) || bytes.HasPrefix(reply, []byte("+QUEUED"))}
 	if e.Kind == command.Exec && !ev.Refused {
 		ev.Tx = TxExecuting
 	}
-	q.MarkForRetry()
+	tx := q.tx
+	if q.MarkForRetry(); failed && e.Kind == command.Multi {
+		q.tx = tx // a refused MULTI opens no transaction
+	}
 	switch {
 	case e.Fate(cmd, ev) != Uncertain:
 	case e.Kind == command.Exec:
 		e.Flags &^= Retry // the transaction ran; Recover handles it as a whole
-	case inTx: // Recover aborts the transaction, which would otherwise run without this command
+	case ev.Refused: // Recover answers it, and aborts a transaction that would run without it
 	default:
 		e.Answer(ReplyUncertain)
 	}
