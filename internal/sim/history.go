@@ -38,7 +38,7 @@ type attempt struct {
 	completeAt time.Duration // of its last byte, or never
 	repliedAt  time.Duration // when the whole reply had reached holdfast's socket, or never
 	refusal    string        // the reply, if it is an error
-	own        bool          // holdfast names the connection with it, or aborts a transaction
+	own        bool          // holdfast names or checks the connection with it, or aborts a transaction
 	owners     int           // how many commands it may belong to; can exceed 1 without a token
 }
 
@@ -185,7 +185,7 @@ func (a *attempt) matchByText(frame string) {
 		return
 	}
 	name := words[0].Text
-	a.own = strings.HasPrefix(name, "HOLDFAST.") || name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
+	a.own = name == "HELLO" && len(words) == 1 || strings.HasPrefix(name, "HOLDFAST.") || name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
 	if a.control = a.control || name == "ROLE"; a.control {
 		return
 	}

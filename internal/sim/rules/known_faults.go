@@ -38,7 +38,7 @@ var KnownFaults = []KnownFault{
 	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
-	{"unsent-command-has-no-deadline", 1, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has the one that names its connection or aborts its transaction"},
+	{"unsent-command-has-no-deadline", 1, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has one of holdfast's own before it, such as CLIENT SETNAME"},
 	{"reset-stops-replica-listener", 2, "TestReplicaListenerSurvivesSentinelReset", "role: replica has no replica while a Sentinel lists none"},
 	{"hold-counts-as-unreplicated", 1, "TestMaxUnreplicatedSurvivesAbortedFailover", "max_unreplicated refuses writes after a hold, in which no confirmation was requested"},
 	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
