@@ -122,10 +122,15 @@ func (w *world) mayLackMaster(p *process) bool {
 
 // mayAwaitRestartCheck reports whether p may be comparing a restarted master with a silent replica.
 func (p *process) mayAwaitRestartCheck(master *node, since time.Duration) bool {
-	w, begun := p.w, since-p.nodeTimeout()
-	// With on_crash: request, it compares again until the replicas have copied the master.
-	repeats := w.requests && master.term == master.restartedInTerm && w.steadyReplicas(master, begun, never) < len(w.nodes)-1
-	return (repeats || master.StartedAt() >= max(begun, 1)) && slices.ContainsFunc(w.nodes, func(n *node) bool { return n != master && p.owner.couldNotUse(n, since) })
+	return master.StartedAt() >= max(since-p.nodeTimeout(), 1) && slices.ContainsFunc(p.w.nodes, func(n *node) bool { return n != master && p.owner.couldNotUse(n, since) })
+}
+
+// mayRepeatRestartCheck reports whether p may still await a silent replica in a check that began before
+// the replicas had copied a restarted master.
+func (p *process) mayRepeatRestartCheck() bool {
+	w, m, since := p.w, p.w.master(), p.w.net.Now()-probeTime
+	return w.requests && m.term == m.restartedInTerm && w.steadyReplicas(m, since-p.nodeTimeout(), never) < len(w.nodes)-1 &&
+		slices.ContainsFunc(w.nodes, func(n *node) bool { return n != m && p.owner.couldNotUse(n, since) })
 }
 
 func (n *node) wasPromoted(w *world, since time.Duration) bool {

@@ -208,3 +208,14 @@ func TestAcknowledgeReconnectsForWriteOfEarlierView(t *testing.T) {
 		s.require(write.outcome == succeeded, "the write is not confirmed")
 	})
 }
+
+func TestRestartedMasterIsServedOnceReplicasHaveCopiedIt(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.keepWriting(0)
+		s.net.Sleep(recoveryTime)
+		s.net.Partition(s.holdfasts[0].host, s.second.Host)
+		s.killNode(s.first, 500*ms, redismodel.Empty) // the copy then ends in the middle of a query
+		s.net.Sleep(recoveryTime)
+		s.awaitServing(s.first)
+	}, withRequests, withNodes(2))
+}

@@ -33,6 +33,7 @@ var KnownFaults = []KnownFault{
 
 	// Errors, waits and closes.
 	{"wait-starts-again", 11, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it, and a wait for replicas continues that of the command before"},
+	{"restart-check-awaits-synced-replica", 1, "TestRestartedMasterIsServedOnceReplicasHaveCopiedIt", "with on_crash: request, commands wait for the query of an unreachable replica that the restarted master reports as online"},
 	{"tunnel-ignores-max-wait", 5, "TestTunnelWaitsAtMostMaxWait", "a tunnel that has a connection holds its input beyond max_wait"},
 	{"reload-forgets-promotion", 2, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
 	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
