@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -38,16 +39,16 @@ type demotion struct {
 // are the latest probes of the two nodes.
 func (d demotion) unsafeReason(oldProbe, newProbe probeResult) string {
 	switch {
-	case d.runID == "" || oldProbe.runID != d.runID:
+	case d.runID == "" || oldProbe.RunID != d.runID:
 		return fmt.Sprintf("the process at %s is not the one that was master", d.oldMaster)
-	case oldProbe.history.id == "" && oldProbe.data.version.Known():
-		return fmt.Sprintf("%s (%s) reports no replication id, so nothing shows that %s has its data", d.oldMaster, oldProbe.data.version, d.newMaster)
-	case oldProbe.history.id == "" || newProbe.history.prevID != oldProbe.history.id && newProbe.history.id != oldProbe.history.id:
+	case oldProbe.History.ID == "" && oldProbe.Version.Known():
+		return fmt.Sprintf("%s (%s) reports no replication id, so nothing shows that %s has its data", d.oldMaster, oldProbe.Version, d.newMaster)
+	case oldProbe.History.ID == "" || newProbe.History.PrevID != oldProbe.History.ID && newProbe.History.ID != oldProbe.History.ID:
 		return fmt.Sprintf("the data on %s was not replicated from %s", d.newMaster, d.oldMaster)
-	case newProbe.history.prevID == oldProbe.history.id && newProbe.history.prevOffset < d.ackedOffset:
-		return fmt.Sprintf("%s is missing %s that another replica of %s had received", d.newMaster, plural(d.ackedOffset-newProbe.history.prevOffset, "byte"), d.oldMaster)
-	case oldProbe.keys > 0 && newProbe.keys == 0:
-		return fmt.Sprintf("%s is empty and %s has %s", d.newMaster, d.oldMaster, plural(oldProbe.keys, "key"))
+	case newProbe.History.PrevID == oldProbe.History.ID && newProbe.History.PrevOffset < d.ackedOffset:
+		return fmt.Sprintf("%s is missing %s that another replica of %s had received", d.newMaster, plural(d.ackedOffset-newProbe.History.PrevOffset, "byte"), d.oldMaster)
+	case oldProbe.Keys > 0 && newProbe.Keys == 0:
+		return fmt.Sprintf("%s is empty and %s has %s", d.newMaster, d.oldMaster, plural(oldProbe.Keys, "key"))
 	}
 	return ""
 }
@@ -189,15 +190,11 @@ var errRestarted = errors.New("the node has just restarted")
 
 // checkRunID checks that c is connected to the process with this run id.
 func checkRunID(c *node.Conn, runID string) error {
-	reply, err := c.Do("INFO", "server")
+	info, err := nodeinfo.Query(c, "server")
 	if err != nil {
 		return err
 	}
-	info := make(map[string]string)
-	if err := reply.Info(info); err != nil {
-		return err
-	}
-	if info["run_id"] != runID {
+	if info.RunID != runID {
 		return errRestarted
 	}
 	return nil

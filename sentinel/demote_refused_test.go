@@ -23,14 +23,14 @@ func TestDemotionWithoutTransaction(t *testing.T) {
 			mustDo(t, promoted, "REPLICAOF", "NO", "ONE")
 			mustDo(t, old, command...)
 			p := prober{nodes: testServers(), timeout: testTimeout}
-			out := p.demote(t.Context(), demotion{oldMaster: old.Addr, newMaster: promoted.Addr, announcedMaster: promoted.Addr, runID: p.probe(t.Context(), old.Addr).runID})
+			out := p.demote(t.Context(), demotion{oldMaster: old.Addr, newMaster: promoted.Addr, announcedMaster: promoted.Addr, runID: p.probe(t.Context(), old.Addr).RunID})
 			if !out.demoted || out.saveErr != nil || (out.killErr != nil) != (name == "no CLIENT") {
 				t.Fatalf("demote = %+v, want a saved demotion", out)
 			}
 			if err := old.Restart(t.Context(), redistest.WipeData); err != nil {
 				t.Fatal(err)
 			}
-			if after := p.probe(t.Context(), old.Addr); after.masterAddr != promoted.Addr {
+			if after := p.probe(t.Context(), old.Addr); after.Master != promoted.Addr {
 				t.Errorf("after a restart: %s", after.reason)
 			}
 		})

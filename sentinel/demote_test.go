@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
 )
@@ -200,13 +201,13 @@ func TestFailedSafetyCheckPreventsDemotion(t *testing.T) {
 		want   string
 	}{
 		{"safe", func(_, _ *probeResult) {}, ""},
-		{"unrelated", func(_, newProbe *probeResult) { newProbe.history.prevID = "x" }, "the data on B was not replicated from A"},
-		{"behind", func(_, newProbe *probeResult) { newProbe.history.prevOffset = 98 }, "B is missing 2 bytes that another replica of A had received"},
-		{"empty", func(_, newProbe *probeResult) { newProbe.keys = 0 }, "B is empty and A has 5 keys"},
-		{"both empty", func(oldProbe, newProbe *probeResult) { oldProbe.keys, newProbe.keys = 0, 0 }, ""},
+		{"unrelated", func(_, newProbe *probeResult) { newProbe.History.PrevID = "x" }, "the data on B was not replicated from A"},
+		{"behind", func(_, newProbe *probeResult) { newProbe.History.PrevOffset = 98 }, "B is missing 2 bytes that another replica of A had received"},
+		{"empty", func(_, newProbe *probeResult) { newProbe.Keys = 0 }, "B is empty and A has 5 keys"},
+		{"both empty", func(oldProbe, newProbe *probeResult) { oldProbe.Keys, newProbe.Keys = 0, 0 }, ""},
 	} {
-		oldProbe := probeResult{runID: "r1", keys: 5, history: replHistory{id: "a"}}
-		newProbe := probeResult{keys: 5, history: replHistory{id: "b", prevID: "a", prevOffset: 100}}
+		oldProbe := probeResult{Info: nodeinfo.Info{RunID: "r1", Keys: 5, History: nodeinfo.History{ID: "a"}}}
+		newProbe := probeResult{Info: nodeinfo.Info{Keys: 5, History: nodeinfo.History{ID: "b", PrevID: "a", PrevOffset: 100}}}
 		c.change(&oldProbe, &newProbe)
 		if got := d.unsafeReason(oldProbe, newProbe); got != c.want {
 			t.Errorf("%s: unsafeReason = %q", c.name, got)

@@ -42,7 +42,7 @@ func TestDemotionWarnsIfConfigRewriteFails(t *testing.T) {
 			conf, fo := defaultConfig(nil)
 			conf.Timeout = config.Duration(testTimeout)
 			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
-			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).runID})
+			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).RunID})
 			if after := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || after.status != statusReplica {
 				t.Fatalf("demote = %+v, then probe = %s; want a demoted replica", out, after.reason)
 			}

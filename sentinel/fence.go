@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"holdfast/internal/nodeinfo"
 )
 
 // fence represents a failover that a Sentinel is leading. No new command may be sent to the old
@@ -132,7 +134,7 @@ func (m *stateMachine) recordPromotionStart(leaderID, state string) {
 func (m *stateMachine) sentinelsWithStaleRole(replica string) (sentinels []string) {
 	for _, r := range m.tallySentinels().reachable {
 		if slices.ContainsFunc(r.replicas, func(listed Replica) bool {
-			return listed.Address == replica && listed.Role == "master" && !hasFlag(listed.Flags, "promoted")
+			return listed.Address == replica && listed.Role == "master" && !nodeinfo.ParseFlags(listed.Flags).Promoted
 		}) {
 			sentinels = append(sentinels, r.via)
 		}

@@ -18,7 +18,7 @@ func (s *ReplicaSelector) Greeting() *Greeting { return nil }
 // recordGreeting is called with the result of each of the Tracker's own probes.
 func (t *Tracker) recordGreeting(p probeResult) {
 	switch {
-	case p.status == statusMaster && p.greeting.Role() == "master":
+	case p.status == statusMaster && node.Reply(p.greeting).Role() == "master":
 		t.greeting.Store(&Greeting{p.greeting, t.prober.login.Password == ""})
 	case p.status == statusAuthRequired:
 		t.greeting.Store(nil)

@@ -96,7 +96,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		}
 		g.trackers[name] = newTracker(name, opts, probe, demote, g.pollNow, log)
 		g.trackers[name].prober = p
-		g.trackers[name].queryVersion = func(ctx context.Context, addr string) node.Version { return p.probe(ctx, addr).data.version }
+		g.trackers[name].queryVersion = func(ctx context.Context, addr string) node.Version { return p.probe(ctx, addr).Version }
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 		g.trackers[name].sentinelTLSError = g.sentinelTLSError
 		if opts.requestFailover {

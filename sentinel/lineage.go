@@ -3,78 +3,18 @@ package sentinel
 import (
 	"fmt"
 	"maps"
-	"math"
 	"slices"
-	"strconv"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
-
-// A data set is identified by a replication id and an offset (INFO replication). A promoted replica
-// switches to a new id, and keeps its master's id as master_replid2 along with the offset at which
-// it took over. That makes it possible to check whether one master's data continues another's, and
-// how much is missing.
-
-// replHistory is the replication history of a node's data.
-type replHistory struct {
-	id         string // master_replid; "" if not reported
-	prevID     string // master_replid2; "" if there is none
-	prevOffset int64  // last offset that belongs to prevID
-
-	// Since Redis 7, a master with a replication backlog writes its id and offset into each
-	// snapshot, and reports them as prevID and prevOffset after loading one. An append-only file
-	// has no id.
-	hasBacklog    bool
-	usesSnapshots bool // Redis 7 or later without appendonly, so it started from a snapshot or empty
-}
-
-// zeroReplID is what Redis reports in place of a missing id.
-const zeroReplID = "0000000000000000000000000000000000000000"
-
-func parseReplHistory(info map[string]string) replHistory {
-	h := replHistory{id: info["master_replid"], prevID: info["master_replid2"]}
-	if h.prevID == zeroReplID {
-		h.prevID = ""
-	}
-	next, _ := strconv.ParseInt(info["second_repl_offset"], 10, 64)
-	h.prevOffset = next - 1
-	_, isRedis7 := info["rdb_last_load_keys_loaded"]
-	h.hasBacklog, h.usesSnapshots = info["repl_backlog_active"] == "1", isRedis7 && info["aof_enabled"] == "0"
-	return h
-}
-
-// commonOffset returns the last offset that h shares with older. related is false if they have no
-// replication id in common. If either id is unknown, the data is assumed to be related.
-func (h replHistory) commonOffset(older replHistory) (lastCommon int64, related bool) {
-	switch {
-	case h.id == "" || older.id == "" || h.id == older.id:
-		return math.MaxInt64, true
-	case h.prevID == older.id:
-		return h.prevOffset, true
-	case h.id == older.prevID: // h is the master that preceded older, and is not its replica yet
-		return older.prevOffset, true
-	case h.prevID != "" && h.prevID == older.prevID: // both were replicas of the same master
-		return min(h.prevOffset, older.prevOffset), true
-	}
-	return 0, false
-}
-
-// missingBytes returns how many bytes of older, up to offset, h lacks. It returns 0 if that is
-// unknown.
-func (h replHistory) missingBytes(older replHistory, offset int64) int64 {
-	lastCommon, related := h.commonOffset(older)
-	if !related {
-		return 0
-	}
-	return max(offset-lastCommon, 0)
-}
 
 // isPromotedReplica reports whether the last probe of addr shows a master that was a replica of the
 // current master.
 func (m *stateMachine) isPromotedReplica(addr string) bool {
 	p := m.probes[addr]
-	return p.status == statusMaster && p.history.prevID != "" && p.history.prevID == m.verified.history.id
+	return p.status == statusMaster && p.History.PrevID != "" && p.History.PrevID == m.verified.History.ID
 }
 
 // Lineage is what is known about a master's data. A reload passes it to the successor as JSON.
@@ -102,7 +42,7 @@ type dataSample struct {
 	Name       string    `json:"Name"`    // host:port as the Sentinels announce it
 	RunID      string    `json:"RunID"`
 	Time       time.Time `json:"Time"`
-	ID         string    `json:"ID"` // ID through Backlog: see replHistory
+	ID         string    `json:"ID"` // ID through Backlog: see nodeinfo.History
 	PrevID     string    `json:"Before"`
 	PrevOffset int64     `json:"Until"`
 	Backlog    bool      `json:"Backlog"`
@@ -111,8 +51,8 @@ type dataSample struct {
 	Attached   []string  `json:"Attached"` // its attached replicas, as they announce themselves
 }
 
-func (s dataSample) history() replHistory {
-	return replHistory{id: s.ID, prevID: s.PrevID, prevOffset: s.PrevOffset}
+func (s dataSample) history() nodeinfo.History {
+	return nodeinfo.History{ID: s.ID, PrevID: s.PrevID, PrevOffset: s.PrevOffset}
 }
 
 // isFromNode reports whether s was taken from the node with this address or announced name. A host
@@ -175,17 +115,17 @@ func (m *stateMachine) announcedMaster() string {
 // checkLineage compares a master's data with the last accepted sample. A refused master is never
 // the baseline, because its own replicas would pass the check.
 func (m *stateMachine) checkLineage(p probeResult) {
-	if p.runID == "" && p.history.id == "" {
+	if p.RunID == "" && p.History.ID == "" {
 		return // INFO was refused, as it is while a script runs
 	}
 	l := &m.lineage
 	last, current := l.Last, dataSample{
-		Address: p.addr, Name: m.announcedMaster(), RunID: p.runID, Time: p.startedAt, Offset: p.offset, Keys: p.keys,
-		ID: p.history.id, PrevID: p.history.prevID, PrevOffset: p.history.prevOffset, Backlog: p.history.hasBacklog,
+		Address: p.addr, Name: m.announcedMaster(), RunID: p.RunID, Time: p.startedAt, Offset: p.Offset, Keys: p.Keys,
+		ID: p.History.ID, PrevID: p.History.PrevID, PrevOffset: p.History.PrevOffset, Backlog: p.History.HasBacklog,
 	}
 	for _, r := range p.replicas {
 		if r.isAttached(maxAttachedLag) {
-			current.Attached = append(current.Attached, r.addr)
+			current.Attached = append(current.Attached, r.Name)
 		}
 	}
 	isRestartOf := func(s dataSample) bool {
@@ -217,7 +157,7 @@ func (m *stateMachine) setBroken(reason string) {
 // checkNewMasterLineage checks how much of the previous master's data a new master has.
 func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 	last := m.lineage.Accepted
-	if _, related := p.history.commonOffset(last.history()); !related {
+	if _, related := p.History.CommonOffset(last.history()); !related {
 		m.lineage.Breaks++
 		m.setBroken(fmt.Sprintf("the data on %s was not replicated from the previous master %s (no replication id in common): "+
 			"the node was restarted empty, or belongs to another replication group", p.addr, last.Address))
@@ -225,7 +165,7 @@ func (m *stateMachine) checkNewMasterLineage(p probeResult) {
 		return
 	}
 	m.setBroken("")
-	if lost := p.history.missingBytes(last.history(), last.Offset); lost > 0 {
+	if lost := p.History.MissingBytes(last.history(), last.Offset); lost > 0 {
 		m.lineage.LostBytes += uint64(lost)
 		m.outage.Lost = lost
 		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.addr, plural(lost, "byte"), last.Address)

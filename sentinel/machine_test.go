@@ -261,7 +261,7 @@ func (c *invariantChecker) feedProbe(in *fuzzInput) {
 	p.responsive = in.intN(p.attached + 1)
 	c.maxReplicas[addr] = max(c.maxReplicas[addr], p.attached)
 	if status == statusMaster {
-		p.runID = fmt.Sprint("run", in.intN(2))
+		p.RunID = fmt.Sprint("run", in.intN(2))
 	}
 	c.lastProbe[addr] = p
 	c.logf("probe %s %s", addr, status)

@@ -34,7 +34,7 @@ func (m *stateMachine) retireMaster(epoch uint64) {
 	}
 	old := oldMaster{epoch: epoch, replacedAt: m.now, superseded: epoch > m.epoch && !m.groupReplaced}
 	if m.verified.addr == m.addr {
-		old.runID, old.ackedOffset = m.verified.runID, m.verified.ackedOffset
+		old.runID, old.ackedOffset = m.verified.RunID, m.verified.ackedOffset
 	}
 	m.oldMasters[m.addr] = old
 }

@@ -3,6 +3,7 @@ package sentinel
 import (
 	"strings"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -15,13 +16,11 @@ func nameOn(c *node.Conn, name string) string {
 	if c.Greeting != nil { // HELLO came with Redis 6
 		return name
 	}
-	info := make(map[string]string)
-	if reply, err := c.Do("INFO", "server"); err == nil {
-		_ = reply.Info(info)
-	} else if !node.Refused(err) {
+	info, err := nodeinfo.Query(c, "server")
+	if err != nil && !node.Refused(err) {
 		c.Conn.Close() // a late reply must not be taken for that of the caller's command
 	}
-	return nameIn(node.ParseVersion(info), name)
+	return nameIn(info.Version, name)
 }
 
 // nameIn is nameOn for a node whose version is at hand.

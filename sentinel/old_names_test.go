@@ -58,7 +58,7 @@ func TestOldNodeIsReconfigured(t *testing.T) {
 
 			mustDo(t, replica, "REPLICAOF", "NO", "ONE")
 			s.completeDemotion(replica.Addr)
-			if p := s.p.probe(ctx, addr); p.masterAddr != replica.Addr {
+			if p := s.p.probe(ctx, addr); p.Master != replica.Addr {
 				t.Fatalf("after the demotion, %s", p.reason)
 			}
 			if err := s.undoDemotion(); s.p.probe(ctx, addr).status != statusMaster {

@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
-	"net"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -41,7 +38,7 @@ func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) e
 // probe queries the role of a node on a new connection, using HELLO with the login and then INFO.
 // Each attempt is bounded by the timeout.
 func (p prober) probe(ctx context.Context, addr string) probeResult {
-	result := probeResult{addr: addr, startedAt: time.Now(), keys: -1}
+	result := probeResult{addr: addr, startedAt: time.Now(), Info: nodeinfo.Info{Keys: -1}}
 	err := p.queryRole(ctx, &result)
 	if node.IsConnClosed(err) && node.Hint(err) != "" {
 		err = p.queryRole(ctx, &result) // retry to distinguish a TLS misconfiguration from a node that was just killed
@@ -77,75 +74,42 @@ func (p prober) probe(ctx context.Context, addr string) probeResult {
 // queryRole connects to the node and fills in result.
 func (p prober) queryRole(ctx context.Context, result *probeResult) error {
 	return p.withConn(ctx, result.addr, func(c *node.Conn) error {
-		replies, err := c.Pipeline( // requesting several sections in one command needs Redis 7
-			[]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "keyspace"})
-		if err != nil {
+		info, err := nodeinfo.Query(c, "server", "replication", "persistence", "keyspace")
+		if err != nil && !node.Refused(err) {
 			return err
 		}
-		info := make(map[string]string)
-		for _, reply := range replies {
-			replyErr := reply.Info(info)
-			if err = cmp.Or(err, replyErr); replyErr != nil && !node.Refused(replyErr) {
-				return replyErr
-			}
-		}
 		role := c.Greeting.Role()
-		if role == "" && info["role"] == "" {
+		if role == "" && info.Role == "" {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
-		result.parseInfo(role, info)
+		info.Version = cmp.Or(info.Version, c.Greeting.Version())
+		result.setInfo(role, info)
 		result.greeting = c.Greeting
-		result.data.version = cmp.Or(result.data.version, c.Greeting.Version())
 		return nil
 	})
 }
 
-// parseInfo fills in p from a node's replies. role comes from HELLO, which every user may run, and
-// info comes from INFO, which every version supports. If the two roles differ, the role changed
-// between the replies.
-func (p *probeResult) parseInfo(role string, info map[string]string) {
-	p.runID = info["run_id"]
-	p.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
-	p.replicaOffset, _ = strconv.ParseInt(info["slave_repl_offset"], 10, 64)
-	p.priority, _ = strconv.Atoi(info["slave_priority"])
-	p.history, p.replicas = parseReplHistory(info), parseConnectedReplicas(info)
-	p.data, p.backlog = parseDataset(info), parseBacklog(info)
-	for _, r := range p.replicas {
-		p.ackedOffset = max(p.ackedOffset, r.offset)
-	}
-	p.attached, p.responsive = countAttached(p.replicas, maxAttachedLag), countAttached(p.replicas, maxResponsiveLag)
-	if good, err := strconv.Atoi(info["min_slaves_good_slaves"]); err == nil {
-		p.hasMinReplicas, p.goodReplicas = true, good
-	}
-	if _, ok := info["loading"]; ok {
-		p.keys = countKeys(info)
-	}
-	switch {
-	case cmp.Or(role, "master") != "master" || cmp.Or(info["role"], "master") != "master":
-		p.status, p.reason = statusReplica, fmt.Sprintf("%s reports role:%s", p.addr, cmp.Or(info["role"], role))
-		p.masterAddr = net.JoinHostPort(info["master_host"], info["master_port"])
-		if info["master_host"] != "" {
-			p.reason += " and replicates from " + p.masterAddr // the Sentinels may monitor a replica by mistake
+// queryInfo reads sections of INFO on a new connection. After an error, nothing is known of the node.
+func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) (probeResult, error) {
+	result := probeResult{addr: addr, startedAt: time.Now(), Info: nodeinfo.Parse(nil)}
+	err := p.withConn(ctx, addr, func(c *node.Conn) error {
+		info, err := nodeinfo.Query(c, sections...)
+		if err == nil {
+			result.Info = info
 		}
-	case info["loading"] == "1":
-		p.status, p.reason = statusLoading, p.addr+" is loading its data set"
-	default:
-		p.status, p.reason = statusMaster, p.addr+" reports role:master"
-	}
+		return err
+	})
+	return result, err
 }
 
-// countKeys returns the total number of keys in INFO keyspace, whose lines look like
-// db0:keys=4,expires=0. Empty databases are not listed.
-func countKeys(info map[string]string) int64 {
-	var sum int64
-	for field, value := range info {
-		if !strings.HasPrefix(field, "db") || !strings.HasPrefix(value, "keys=") {
-			continue
-		}
-		count, _, _ := strings.Cut(strings.TrimPrefix(value, "keys="), ",")
-		if n, err := strconv.ParseInt(count, 10, 64); err == nil && n <= math.MaxInt64-sum {
-			sum += n
-		}
+// queryReplication queries a node's role and offset. Unlike probe, it requires INFO.
+func (p prober) queryReplication(ctx context.Context, addr string) (probeResult, error) {
+	result, err := p.queryInfo(ctx, addr, "server", "replication", "stats")
+	if err == nil && !result.HasOffset {
+		err = errors.New("the reply contains no replication offset")
 	}
-	return sum
+	if err != nil {
+		return probeResult{}, fmt.Errorf("query %s: %w", addr, err)
+	}
+	return result, nil
 }

@@ -1,10 +1,12 @@
 package sentinel
 
 import (
+	"cmp"
+	"fmt"
 	"time"
 
 	"holdfast/config"
-	"holdfast/node"
+	"holdfast/internal/nodeinfo"
 )
 
 // probeStatus classifies the result of a role probe.
@@ -35,29 +37,41 @@ type probeResult struct {
 	loginRefused bool   // statusAuthRequired because holdfast's login was refused
 	connRefused  bool   // statusConnFailed because nothing listens at the address
 	reason       string // describes the node's reply, or the error
-	masterAddr   string // for a replica, the host:port of its master
-	data         dataset
-	greeting     node.Reply // the reply to HELLO; nil if the node does not know it
+	announced    string // host:port as the node announces itself, if the caller has set it
+	greeting     []byte // the reply to HELLO; nil if the node does not know it
 
-	// The following fields come from INFO, if the node allows it.
-	runID       string
-	offset      int64 // master_repl_offset
-	history     replHistory
-	backlog     backlog
+	nodeinfo.Info // as far as the node allows INFO
+
 	replicas    []connectedReplica
 	ackedOffset int64 // highest offset that a replica has acknowledged
-	keys        int64 // in all databases
 	attached    int   // replicas that are online and were heard from recently
 	responsive  int   // attached replicas that acknowledged within about the last second
-
-	hasMinReplicas bool // min-replicas-to-write is in effect
-	goodReplicas   int  // replicas that count for it
-	minReplicas    int  // its value; 0 unless the probe has asked for it
-
-	replicaOffset int64 // slave_repl_offset, by which Sentinel ranks replicas
-	priority      int   // slave_priority
+	minReplicas int   // min-replicas-to-write; 0 unless the probe has asked for it
 
 	restart restartInfo // set if the master has restarted
+}
+
+// setInfo fills in p from a node's replies. role comes from HELLO, which every user may run, and
+// info comes from INFO, which every version supports. If the two roles differ, the role changed
+// between the replies.
+func (p *probeResult) setInfo(role string, info nodeinfo.Info) {
+	p.Info = info
+	for _, l := range info.Links {
+		p.replicas = append(p.replicas, connectedReplica{Link: l})
+		p.ackedOffset = max(p.ackedOffset, l.Offset)
+	}
+	p.attached, p.responsive = countAttached(p.replicas, maxAttachedLag), countAttached(p.replicas, maxResponsiveLag)
+	switch {
+	case cmp.Or(role, "master") != "master" || cmp.Or(info.Role, "master") != "master":
+		p.status, p.reason = statusReplica, fmt.Sprintf("%s reports role:%s", p.addr, cmp.Or(info.Role, role))
+		if info.Master != "" {
+			p.reason += " and replicates from " + info.Master // the Sentinels may monitor a replica by mistake
+		}
+	case info.Loading:
+		p.status, p.reason = statusLoading, p.addr+" is loading its data set"
+	default:
+		p.status, p.reason = statusMaster, p.addr+" reports role:master"
+	}
 }
 
 // repliedAt returns when the node replied, or zero if it did not.
@@ -99,7 +113,7 @@ func (m *stateMachine) handlePromotion(f *fence) {
 // recordVerifiedMaster records a probe in which the accepted master reported role:master.
 func (m *stateMachine) recordVerifiedMaster(p probeResult) {
 	previous := m.verified
-	newProcess := previous.addr != p.addr || previous.runID != p.runID
+	newProcess := previous.addr != p.addr || previous.RunID != p.RunID
 	if newProcess {
 		previous = probeResult{}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/node"
 )
@@ -92,7 +93,7 @@ func TestProbeClassifiesNodeConditions(t *testing.T) {
 			if strings.Contains(p.reason, "secret") {
 				t.Errorf("the reason leaks the password: %q", p.reason)
 			}
-			if p.status == statusMaster && (p.runID != "abc" || p.offset != 42 || p.attached != 2) {
+			if p.status == statusMaster && (p.RunID != "abc" || p.Offset != 42 || p.attached != 2) {
 				t.Errorf("probe = %+v, want run id abc, offset 42 and 2 replicas", p)
 			}
 			if c.name != "partial reply" { // that handler hangs without reading
@@ -150,13 +151,9 @@ func TestReplicasAndKeysAreCountedFromInfo(t *testing.T) {
 		"slave3:ip=fd00::5,port=6379,state=online,offset=14,lag=1,type=replica\r\n" + // Valkey's format
 		"slave4:ip=10.0.0.5,port=6379,state=online,offset=9,lag=2\r\nslave_priority:100\r\n")
 	readInfo("# Keyspace\ndb0:keys=3,expires=0,avg_ttl=0\ndb15:keys=4,expires=1,avg_ttl=9\ndbx\n")
-	if n := countAttached(parseConnectedReplicas(info), maxAttachedLag); n != 3 {
-		t.Errorf("%d replicas attached, want 3", n)
-	}
-	if n := countAttached(parseConnectedReplicas(info), maxResponsiveLag); n != 2 {
-		t.Errorf("%d replicas responsive, want 2", n)
-	}
-	if n := countKeys(info); n != 7 {
-		t.Errorf("countKeys = %d, want 7", n)
+	readInfo("# Persistence\nloading:0\n")
+	var p probeResult
+	if p.setInfo("", nodeinfo.Parse(info)); p.attached != 3 || p.responsive != 2 || p.Keys != 7 {
+		t.Errorf("%d replicas attached, %d responsive and %d keys; want 3, 2 and 7", p.attached, p.responsive, p.Keys)
 	}
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -26,13 +26,6 @@ type streamHistory struct {
 // maxStreams is the number of ids to remember. Each failover or restart adds one.
 const maxStreams = 32
 
-// streamID returns the first 16 hex digits of a replication id as a number, or 0 if id is invalid.
-// Replication ids are random, so the prefix identifies the stream.
-func streamID(id string) uint64 {
-	n, _ := strconv.ParseUint(id[:min(len(id), 16)], 16, 64)
-	return n
-}
-
 func (s *streamHistory) all() []uint64 {
 	if ids := s.ids.Load(); ids != nil {
 		return *ids
@@ -42,23 +35,23 @@ func (s *streamHistory) all() []uint64 {
 
 // update records the master's replication ids and version. Only the Tracker's goroutine calls it.
 func (s *streamHistory) update(m *stateMachine) {
-	version := m.verified.data.version
+	version := m.verified.Version
 	if m.view.Serving() && m.verified.addr != m.view.Master {
 		version = node.Version{}
 	}
 	s.version.Store(&version)
 	switch {
-	case m.view.Serving() && (!m.view.Proven || m.verified.history.id == ""):
+	case m.view.Serving() && (!m.view.Proven || m.verified.History.ID == ""):
 		s.ids.Store(nil) // the master's id may change without holdfast noticing
 	case m.lineageRefusal() != "":
 		s.add(m.lineage.Accepted.history()) // a replica of the refused master is refused too
 	default:
-		s.add(m.verified.history)
+		s.add(m.verified.History)
 	}
 }
 
-func (s *streamHistory) add(h replHistory) {
-	for _, id := range []uint64{streamID(h.prevID), streamID(h.id)} {
+func (s *streamHistory) add(h nodeinfo.History) {
+	for _, id := range []uint64{nodeinfo.StreamID(h.PrevID), nodeinfo.StreamID(h.ID)} {
 		if ids := s.all(); id != 0 && !slices.Contains(ids, id) {
 			ids = append(slices.Clone(ids[max(len(ids)+1-maxStreams, 0):]), id)
 			s.ids.Store(&ids)
@@ -91,42 +84,21 @@ func (s *ReplicaSelector) MasterVersion() node.Version { return s.tracker.Master
 // LastServing returns nil, because a ReplicaSelector also serves while there is no master.
 func (s *ReplicaSelector) LastServing() *MasterStats { return nil }
 
-// dataset describes a node's data according to its INFO. The zero value means that the node did not
-// report it.
-type dataset struct {
-	replHistory
-	version         node.Version
-	known           bool
-	loading         bool
-	linkDown        bool // a replica whose link to its master is down
-	empty           bool // it has no position in any replication stream
-	neverReplicated bool // nothing indicates that it has ever replicated
-}
-
 // NoOffset is the slave_repl_offset of a replica whose link is down and that has no position in a
 // replication stream: it started without an RDB file, or a full resynchronization has flushed its
 // data. After a flush it still reports its previous master_replid.
-const NoOffset = 1
-
-func parseDataset(info map[string]string) dataset {
-	d := dataset{replHistory: parseReplHistory(info), loading: info["loading"] == "1", linkDown: info["master_link_status"] == "down"}
-	d.version = node.ParseVersion(info)
-	d.known = streamID(d.id) != 0
-	d.empty = d.linkDown && info["slave_repl_offset"] == strconv.Itoa(NoOffset)
-	d.neverReplicated = d.prevID == "" && (info["role"] == "master" || info["master_link_down_since_seconds"] == "-1" && info["slave_repl_offset"] == "0")
-	return d
-}
+const NoOffset = nodeinfo.NoOffset
 
 // checkDataset returns an error if a node with this data must not be read from.
-func (t *Tracker) checkDataset(d dataset) error {
+func (t *Tracker) checkDataset(d nodeinfo.Info) error {
 	switch master := t.MasterVersion(); {
-	case d.version.Lacks(master):
-		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.version, master)
-	case d.loading:
+	case d.Version.Lacks(master):
+		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.Version, master)
+	case d.Loading:
 		return errors.New("is loading its data set")
-	case d.empty, d.known && d.neverReplicated && len(t.streams.all()) == 0:
+	case d.Empty, d.HasStream && d.NeverReplicated && len(t.streams.all()) == 0:
 		return errors.New("has no copy of the master's data yet")
-	case d.known && !t.HadStream(streamID(d.id), streamID(d.prevID)):
+	case d.HasStream && !t.HadStream(nodeinfo.StreamID(d.History.ID), nodeinfo.StreamID(d.History.PrevID)):
 		return errors.New("has data that was not replicated from this master (no replication id in common)")
 	}
 	return nil
@@ -140,7 +112,7 @@ func (t *Tracker) checkDataset(d dataset) error {
 // serve stale data.
 func (t *Tracker) CheckReplica(ctx context.Context, addr string, info map[string]string) error {
 	if info != nil {
-		return t.checkDataset(parseDataset(info))
+		return t.checkDataset(nodeinfo.Parse(info))
 	}
 	return t.checkProbedDataset(t.probe(ctx, addr))
 }
@@ -149,7 +121,7 @@ func (t *Tracker) checkProbedDataset(p probeResult) error {
 	if p.status == statusRoleUnknown || p.repliedAt().IsZero() {
 		return errors.New("cannot be checked: " + p.reason)
 	}
-	return t.checkDataset(p.data)
+	return t.checkDataset(p.Info)
 }
 
 // CheckReplica is like [Tracker.CheckReplica]. If info shows that the selected replica is unfit,
@@ -200,9 +172,9 @@ func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	if p.status != statusReplica && p.status != statusAuthRequired {
 		return errors.New(p.reason)
 	}
-	data := p.data
-	if !data.known {
-		data.empty = !r.LinkUp && r.Offset == NoOffset
+	data := p.Info
+	if !data.HasStream {
+		data.Empty = !r.LinkUp && r.Offset == NoOffset
 	}
 	if err := s.tracker.checkDataset(data); err != nil {
 		return fmt.Errorf("%s %w", r.Address, err)
@@ -211,7 +183,7 @@ func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	// replicas.
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
-	if foreign && (!data.known || len(s.tracker.streams.all()) == 0) {
+	if foreign && (!data.HasStream || len(s.tracker.streams.all()) == 0) {
 		return fmt.Errorf("%s replicates from another master, %s", r.Address, r.Master)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
 
 // The cases use the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
@@ -12,8 +13,8 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
 	known, unknown := &Tracker{}, &Tracker{}
-	known.streams.add(replHistory{id: id(old)})
-	known.streams.add(replHistory{id: id(ours)})
+	known.streams.add(nodeinfo.History{ID: id(old)})
+	known.streams.add(nodeinfo.History{ID: id(ours)})
 	for _, c := range []struct {
 		state                                 string
 		link, since, offset, id, id2, loading string
@@ -30,7 +31,7 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 		{"flushed by a failed full resynchronization", "down", "3", "1", ours, "0", "0", false, false},
 		{"with another master", "up", "", "50", other, "0", "0", false, true},
 	} {
-		d := parseDataset(map[string]string{"role": "slave", "master_link_status": c.link, "master_link_down_since_seconds": c.since,
+		d := nodeinfo.Parse(map[string]string{"role": "slave", "master_link_status": c.link, "master_link_down_since_seconds": c.since,
 			"slave_repl_offset": c.offset, "master_replid": id(c.id), "master_replid2": id(c.id2), "loading": c.loading})
 		if err := known.checkDataset(d); (err == nil) != c.fit {
 			t.Errorf("%s: %v", c.state, err)
@@ -47,20 +48,20 @@ func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 	if !keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
 		t.Error("keepsView = false after a refused login, want true")
 	}
-	if keepsView(v, probeResult{status: statusReplica, runID: "b"}, true, master) {
+	if keepsView(v, probeResult{status: statusReplica, Info: nodeinfo.Info{RunID: "b"}}, true, master) {
 		t.Error("keepsView = true after a restart, want false")
 	}
 }
 
 // With lineage: require, the replicas of a refused master are unfit too.
 func TestReplicaOfRefusedMasterIsUnfit(t *testing.T) {
-	before, empty := replHistory{id: strings.Repeat("a", 40)}, replHistory{id: strings.Repeat("b", 40)}
-	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{history: empty}}
-	m.lineage.Accepted.ID = before.id
+	before, empty := nodeinfo.History{ID: strings.Repeat("a", 40)}, nodeinfo.History{ID: strings.Repeat("b", 40)}
+	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{Info: nodeinfo.Info{History: empty}}}
+	m.lineage.Accepted.ID = before.ID
 	m.setBroken("restarted empty")
 	var tracker Tracker
 	tracker.streams.update(m)
-	if !tracker.HadStream(streamID(before.id), 0) || tracker.HadStream(streamID(empty.id), 0) {
+	if !tracker.HadStream(nodeinfo.StreamID(before.ID), 0) || tracker.HadStream(nodeinfo.StreamID(empty.ID), 0) {
 		t.Errorf("streams = %x, want only that of the accepted master", tracker.streams.all())
 	}
 }

@@ -21,30 +21,16 @@ type StreamPosition struct {
 	At      time.Time `json:"At"`
 }
 
-// backlog describes a node's replication backlog. A full resynchronization starts a new one.
-type backlog struct {
-	firstOffset int64 // 0 without a backlog
-	full        bool  // it may have dropped its oldest bytes
-}
-
-func parseBacklog(info map[string]string) backlog {
-	number := func(field string) int64 {
-		n, _ := strconv.ParseInt(info[field], 10, 64)
-		return n
-	}
-	return backlog{number("repl_backlog_first_byte_offset"), number("repl_backlog_histlen") >= number("repl_backlog_size")}
-}
-
 // countGaps records the probe of a replica that serves, or is about to. A link that stays down counts
 // as a gap too, because subscribers cannot tell that from a channel without messages.
 func (s *ReplicaSelector) countGaps(ctx context.Context, p probeResult, master *View) {
-	if !p.data.known {
+	if !p.HasStream {
 		return
 	}
-	if !p.data.linkDown || !master.Serving() || s.receivingAt.IsZero() {
+	if !p.LinkDown || !master.Serving() || s.receivingAt.IsZero() {
 		s.receivingAt = p.startedAt
 	}
-	last := s.position.Swap(&StreamPosition{p.addr, p.data.id, p.offset, p.startedAt})
+	last := s.position.Swap(&StreamPosition{p.addr, p.History.ID, p.Offset, p.startedAt})
 	if last != nil && !s.continues(ctx, last, p) || p.startedAt.Sub(s.receivingAt) >= relinkTimeout {
 		s.gaps, s.receivingAt = s.gaps+1, p.startedAt
 	}
@@ -53,12 +39,12 @@ func (s *ReplicaSelector) countGaps(ctx context.Context, p probeResult, master *
 // continues reports whether the probed replica has applied every byte of the stream since last.
 func (s *ReplicaSelector) continues(ctx context.Context, last *StreamPosition, p probeResult) bool {
 	switch {
-	case p.addr != last.Replica || p.data.id != last.Stream: // the end of the old master's stream may be lost
+	case p.addr != last.Replica || p.History.ID != last.Stream: // the end of the old master's stream may be lost
 		return false
-	case p.backlog.firstOffset <= last.Offset+1:
+	case p.Backlog.FirstOffset <= last.Offset+1:
 		return true
 	}
-	return p.backlog.full && s.linkPredates(ctx, p.addr, last.At)
+	return p.Backlog.Full && s.linkPredates(ctx, p.addr, last.At)
 }
 
 var clientAge = regexp.MustCompile(` age=(\d+) `)

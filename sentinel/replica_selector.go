@@ -191,7 +191,7 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 			return
 		}
 		p := s.probe(ctx, r.Address, all)
-		s.probedAt, s.linkDown = p.finishedAt, p.data.linkDown
+		s.probedAt, s.linkDown = p.finishedAt, p.LinkDown
 		fitnessErr := s.checkFitness(r, p, master)
 		if fitnessErr == nil {
 			s.countGaps(ctx, p, master)
@@ -203,7 +203,7 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 			return
 		}
 		if fitnessErr == nil {
-			s.publish(View{State: Serving, Master: r.Address, RunID: p.runID, Proven: p.status == statusReplica, Reason: p.reason, replicaOf: p.masterAddr}, all)
+			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.status == statusReplica, Reason: p.reason, replicaOf: p.Master}, all)
 			s.verified.Store(&verification{s.View().Seq, p.startedAt})
 			s.inherited = ""
 			delete(s.probeErrors, r.Address)
@@ -285,12 +285,12 @@ func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
 // keepsView reports whether v stays unchanged after a routine probe, that is, one not triggered by
 // a doubt.
 func keepsView(v *View, p probeResult, fit bool, master *View) bool {
-	if p.runID != v.RunID && p.runID != "" && v.RunID != "" { // a refused login hides the run id, and must not move clients
+	if p.RunID != v.RunID && p.RunID != "" && v.RunID != "" { // a refused login hides the run id, and must not move clients
 		return false
 	}
 	switch p.status {
 	case statusReplica:
-		return fit && (!v.Proven || p.masterAddr == v.replicaOf) // otherwise publish would miss a change back to replicaOf
+		return fit && (!v.Proven || p.Master == v.replicaOf) // otherwise publish would miss a change back to replicaOf
 	case statusAuthRequired:
 		return fit
 	case statusMaster:

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/suite"
 )
 
@@ -167,7 +168,7 @@ func TestSelectorNoticesEachChangeOfMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		follows := nodeA
 		probe := func(context.Context, string) probeResult {
-			return probeResult{status: statusReplica, masterAddr: follows, startedAt: time.Now()}
+			return probeResult{status: statusReplica, startedAt: time.Now(), Info: nodeinfo.Info{Master: follows}}
 		}
 		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
 		failOver := func(to, doubtReason string) {

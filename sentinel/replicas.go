@@ -7,10 +7,10 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
 
 // Replica describes a replica of a master. The data comes from the Sentinels, which query the
@@ -92,8 +92,8 @@ const (
 // seconds.
 func (r *report) ineligibleReason(fields map[string]string, priority int) string {
 	age := func(field string) time.Duration { return parseMillis(fields[field]) }
-	switch flags := fields["flags"]; {
-	case hasFlag(flags, "s_down"), hasFlag(flags, "o_down"), hasFlag(flags, "disconnected"):
+	switch flags := nodeinfo.ParseFlags(fields["flags"]); {
+	case flags.Down, flags.Disconnected:
 		return "is not replying to the Sentinels"
 	case priority == 0:
 		return "has replica-priority 0"
@@ -101,7 +101,7 @@ func (r *report) ineligibleReason(fields map[string]string, priority int) string
 		return "has not replied to the Sentinels for several seconds"
 	case age("info-refresh") > maxInfoAge:
 		return "has not replied to INFO from the Sentinels recently"
-	case !hasFlag(r.flags, "s_down") && r.downAfter > 0 && age("master-link-down-time") > 10*r.downAfter:
+	case !nodeinfo.ParseFlags(r.flags).Down && r.downAfter > 0 && age("master-link-down-time") > 10*r.downAfter:
 		return "has been disconnected from the master for too long, according to the Sentinels"
 	}
 	return ""
@@ -109,42 +109,17 @@ func (r *report) ineligibleReason(fields map[string]string, priority int) string
 
 // connectedReplica is a replica as listed in its master's INFO.
 type connectedReplica struct {
-	addr   string        // host:port as it announces itself
-	state  string        // "online" once the whole data set has been sent
-	offset int64         // acknowledged offset; 0 until the first acknowledgement on this connection
-	lag    time.Duration // time since the master last heard from it, in whole seconds
+	nodeinfo.Link
 
 	// Set by markLoading.
 	loading      bool
 	unackedSince time.Time // when it was first seen online without an acknowledgement
 }
 
-// parseConnectedReplicas returns the replicas in a master's INFO replication, whose lines look like
-// slave0:ip=10.0.0.2,port=6379,state=online,offset=42,lag=0. Valkey adds more fields.
-func parseConnectedReplicas(info map[string]string) (all []connectedReplica) {
-	for field, line := range info {
-		if !strings.HasPrefix(field, "slave") || !strings.HasPrefix(line, "ip=") {
-			continue
-		}
-		fields := make(map[string]string)
-		for pair := range strings.SplitSeq(line, ",") {
-			name, value, _ := strings.Cut(pair, "=")
-			fields[name] = value
-		}
-		r := connectedReplica{addr: net.JoinHostPort(fields["ip"], fields["port"]), state: fields["state"], lag: math.MaxInt64}
-		r.offset, _ = strconv.ParseInt(fields["offset"], 10, 64)
-		if s, err := strconv.Atoi(fields["lag"]); err == nil {
-			r.lag = time.Duration(s) * time.Second
-		}
-		all = append(all, r)
-	}
-	return all
-}
-
 // isAttached reports whether the replica is online and the master has heard from it within maxLag.
 // That includes a replica that is loading.
 func (r connectedReplica) isAttached(maxLag time.Duration) bool {
-	return r.state == "online" && r.lag <= maxLag
+	return r.State == "online" && r.Lag <= maxLag
 }
 
 func countAttached(all []connectedReplica, maxLag time.Duration) (n int) {
@@ -169,13 +144,13 @@ const maxFirstAckDelay = 1500 * time.Millisecond
 func (p *probeResult) markLoading(previous probeResult) {
 	for i := range p.replicas {
 		r := &p.replicas[i]
-		if r.state != "online" || r.offset != 0 || p.offset == 0 {
+		if r.State != "online" || r.Offset != 0 || p.Offset == 0 {
 			continue
 		}
 		r.unackedSince = p.finishedAt
-		if before, found := previous.findReplica(r.addr); found {
+		if before, found := previous.findReplica(r.Name); found {
 			r.unackedSince = cmp.Or(before.unackedSince, r.unackedSince)
-			r.loading = before.loading || before.state != "online" || p.startedAt.Sub(r.unackedSince) > maxFirstAckDelay
+			r.loading = before.loading || before.State != "online" || p.startedAt.Sub(r.unackedSince) > maxFirstAckDelay
 		}
 	}
 }
@@ -184,7 +159,7 @@ func (p *probeResult) markLoading(previous probeResult) {
 // machine has restarted, the master also lists its previous connection for a while.
 func (p *probeResult) findReplica(addr string) (r connectedReplica, found bool) {
 	for _, c := range p.replicas {
-		if c.addr == addr && (!found || c.lag < r.lag) {
+		if c.Name == addr && (!found || c.Lag < r.Lag) {
 			r, found = c, true
 		}
 	}
@@ -215,7 +190,7 @@ func (m *stateMachine) replicaSource() (source report) {
 
 // hasMasterInfo reports whether the accepted master's last verification included its INFO.
 func (m *stateMachine) hasMasterInfo() bool {
-	return m.verified.addr == m.addr && m.verified.runID != ""
+	return m.verified.addr == m.addr && m.verified.RunID != ""
 }
 
 // currentReplicas returns the last that is known about the replicas of the accepted master, however
@@ -228,7 +203,7 @@ func (m *stateMachine) currentReplicas() []Replica {
 	all = slices.DeleteFunc(all, func(r Replica) bool { return r.Address == m.addr })
 	if m.verified.addr == m.addr {
 		for i := range all {
-			all[i].Older = m.usable.versions[all[i].Address].version.Lacks(m.verified.data.version)
+			all[i].Older = m.usable.versions[all[i].Address].version.Lacks(m.verified.Version)
 		}
 	}
 	if !m.hasMasterInfo() { // the master has reported nothing but its role
@@ -240,9 +215,9 @@ func (m *stateMachine) currentReplicas() []Replica {
 		attached := c.isAttached(maxAttachedLag)
 		r.LinkUp, r.Loading = attached && !c.loading, attached && c.loading
 		if connected {
-			r.Offset, r.Sync = max(r.Offset, c.offset), c.state
+			r.Offset, r.Sync = max(r.Offset, c.Offset), c.State
 		}
-		r.Lag = max(m.verified.offset-r.Offset, 0)
+		r.Lag = max(m.verified.Offset-r.Offset, 0)
 		r.Behind = m.timeBehind(r.Offset).Seconds()
 	}
 	return all
@@ -259,7 +234,7 @@ func (r *Replica) isExcluded(l *config.Listener) bool {
 
 // isDown reports whether the Sentinels consider the replica down. It ignores the disconnected flag,
 // which all replicas have briefly after a failover while the Sentinels reconnect to them.
-func (r *Replica) isDown() bool { return hasFlag(r.Flags, "s_down") }
+func (r *Replica) isDown() bool { return nodeinfo.ParseFlags(r.Flags).Down }
 
 // offsetMark is the master's replication offset at one point in time.
 type offsetMark struct {
@@ -276,10 +251,10 @@ func (m *stateMachine) recordOffset(p probeResult, newProcess bool) {
 	if newProcess {
 		m.offsetMarks = nil
 	}
-	if n := len(m.offsetMarks); n > 0 && m.offsetMarks[n-1].offset == p.offset {
+	if n := len(m.offsetMarks); n > 0 && m.offsetMarks[n-1].offset == p.Offset {
 		return
 	}
-	if m.offsetMarks = append(m.offsetMarks, offsetMark{p.finishedAt, p.offset}); len(m.offsetMarks) > maxOffsetMarks {
+	if m.offsetMarks = append(m.offsetMarks, offsetMark{p.finishedAt, p.Offset}); len(m.offsetMarks) > maxOffsetMarks {
 		i := mostRedundantMark(m.offsetMarks)
 		m.offsetMarks = slices.Delete(m.offsetMarks, i, i+1)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
 )
@@ -85,7 +86,7 @@ func TestReplicaListFallsBackToSentinelReports(t *testing.T) {
 	want("first reachable Sentinel", replica)
 	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster})
 	want("master reports only its role", replica)
-	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster, runID: "r", offset: 9})
+	m.handleProbe(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster, Info: nodeinfo.Info{RunID: "r", Offset: 9}})
 	behind := replica
 	behind.LinkUp, behind.Lag = false, 4
 	want("master does not list the replica", behind)
@@ -104,7 +105,7 @@ func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 		offsetAt := func(ago time.Duration) int64 { return int64(now.Add(-ago).Sub(time.Unix(1e9, 0)) / time.Millisecond) }
 		for range 20_000 {
 			now = now.Add(interval)
-			m.verified = probeResult{finishedAt: now, offset: offsetAt(0)}
+			m.verified = probeResult{finishedAt: now, Info: nodeinfo.Info{Offset: offsetAt(0)}}
 			m.recordOffset(m.verified, false)
 		}
 		for _, lag := range []time.Duration{2 * time.Second, 10 * time.Second, time.Minute, 10 * time.Minute} {
@@ -120,7 +121,7 @@ func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 
 // Each case lists what the master reports about a replica in consecutive probes, a second apart.
 func TestLoadingIsDerivedFromConsecutiveProbes(t *testing.T) {
-	copying, unacked, acked := connectedReplica{state: "send_bulk"}, connectedReplica{state: "online"}, connectedReplica{state: "online", offset: 7}
+	copying, unacked, acked := connectedReplica{Link: nodeinfo.Link{State: "send_bulk"}}, connectedReplica{Link: nodeinfo.Link{State: "online"}}, connectedReplica{Link: nodeinfo.Link{State: "online", Offset: 7}}
 	for name, c := range map[string]struct {
 		masterOffset int64
 		reported     []connectedReplica
@@ -135,7 +136,7 @@ func TestLoadingIsDerivedFromConsecutiveProbes(t *testing.T) {
 		var got []bool
 		for i, r := range c.reported {
 			at := time.Unix(int64(1000+i), 0)
-			p := probeResult{startedAt: at, finishedAt: at, offset: c.masterOffset, replicas: []connectedReplica{r}}
+			p := probeResult{startedAt: at, finishedAt: at, replicas: []connectedReplica{r}, Info: nodeinfo.Info{Offset: c.masterOffset}}
 			p.markLoading(previous)
 			previous, got = p, append(got, countLoading(p.replicas) == 1)
 		}

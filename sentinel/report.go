@@ -4,8 +4,9 @@ import (
 	"net"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
+
+	"holdfast/internal/nodeinfo"
 )
 
 // report is what one poll of one Sentinel returned about one master.
@@ -42,7 +43,7 @@ type report struct {
 // seesMasterDown reports whether the Sentinel considers the master down. The flags of a Sentinel in
 // TILT mode are ignored, because it distrusts its clock.
 func (r report) seesMasterDown() bool {
-	return !r.tilt && (hasFlag(r.flags, "s_down") || hasFlag(r.flags, "o_down"))
+	return !r.tilt && nodeinfo.ParseFlags(r.flags).Down
 }
 
 // hasConfig reports whether r has the address and epoch of c.
@@ -51,7 +52,7 @@ func (r report) hasConfig(c masterConfig) bool { return r.addr == c.addr && r.ep
 // candidate returns the replica that this Sentinel has selected for promotion, or "".
 func (r report) candidate() string {
 	for _, replica := range r.replicas {
-		if hasFlag(replica.Flags, "promoted") {
+		if nodeinfo.ParseFlags(replica.Flags).Promoted {
 			return replica.Address
 		}
 	}
@@ -103,12 +104,8 @@ func (r *report) parsePeers(list []map[string]string, resolve resolveFunc) {
 		if addr := resolve(fields["ip"], fields["port"]); addr != "" {
 			r.peers = append(r.peers, member{addr: addr, id: fields["runid"], announced: net.JoinHostPort(fields["ip"], fields["port"])})
 		}
-		if hasFlag(fields["flags"], "s_down") {
+		if nodeinfo.ParseFlags(fields["flags"]).Down {
 			r.downPeers = append(r.downPeers, fields["runid"])
 		}
 	}
-}
-
-func hasFlag(flags, flag string) bool {
-	return slices.Contains(strings.Split(flags, ","), flag)
 }

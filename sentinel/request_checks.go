@@ -15,7 +15,7 @@ import (
 // clusterState is what the nodes and the Sentinels have just reported.
 type clusterState struct {
 	now       time.Time
-	nodes     map[string]probeResult // by address; masterAddr is resolved
+	nodes     map[string]probeResult // by address; Master is resolved
 	sentinels sentinelTally          // only those that replied are reachable
 }
 
@@ -130,19 +130,19 @@ func (f failure) checkCrashed(c clusterState, replicas []Replica) error {
 		return err
 	}
 	best := c.nodes[replicas[0].Address]
-	id, level := cmp.Or(f.data.ID, best.history.id), true
+	id, level := cmp.Or(f.data.ID, best.History.ID), true
 	for _, replica := range replicas {
 		p := c.nodes[replica.Address]
 		switch {
-		case p.status != statusReplica || p.masterAddr != f.master.addr:
+		case p.status != statusReplica || p.Master != f.master.addr:
 			return fmt.Errorf("replica %s", p.reason)
-		case !p.data.linkDown:
+		case !p.LinkDown:
 			return fmt.Errorf("replica %s still has its link to the master", p.addr)
-		case p.history.id != id || p.data.empty || p.data.loading:
+		case p.History.ID != id || p.Empty || p.Loading:
 			return fmt.Errorf("replica %s does not have the master's current data set", p.addr)
 		}
-		level = level && p.replicaOffset == best.replicaOffset
-		if p.replicaOffset > best.replicaOffset {
+		level = level && p.ReplicaOffset == best.ReplicaOffset
+		if p.ReplicaOffset > best.ReplicaOffset {
 			best = p
 		}
 	}
@@ -179,7 +179,7 @@ func checkListed(c clusterState, replicas []Replica) error {
 		}
 	}
 	for _, replica := range replicas {
-		if p := c.nodes[replica.Address]; !p.data.known {
+		if p := c.nodes[replica.Address]; !p.HasStream {
 			return fmt.Errorf("the INFO of replica %s cannot be read: %s", replica.Address, cmp.Or(p.reason, "it was not queried"))
 		}
 	}
@@ -196,7 +196,7 @@ func checkRanking(c clusterState, r report, best probeResult) error {
 		if !ok || listed.isDown() {
 			continue
 		}
-		if listed.Offset != p.replicaOffset || listed.Priority != p.priority {
+		if listed.Offset != p.ReplicaOffset || listed.Priority != p.Priority {
 			return fmt.Errorf("the replicas' offsets differ, and the Sentinel at %s does not know them yet; it reads them every 10 s", r.via)
 		}
 		if listed.Refused == "" {
@@ -205,10 +205,10 @@ func checkRanking(c clusterState, r report, best probeResult) error {
 	}
 	for _, listed := range eligible {
 		outranks := func(other Replica) bool {
-			return other.Offset == best.replicaOffset && other.Priority <= listed.Priority
+			return other.Offset == best.ReplicaOffset && other.Priority <= listed.Priority
 		}
 		if !slices.ContainsFunc(eligible, outranks) {
-			return fmt.Errorf("the Sentinel at %s could promote %s, which has %s less than %s (see replica-priority)", r.via, listed.Address, plural(best.replicaOffset-listed.Offset, "byte"), best.addr)
+			return fmt.Errorf("the Sentinel at %s could promote %s, which has %s less than %s (see replica-priority)", r.via, listed.Address, plural(best.ReplicaOffset-listed.Offset, "byte"), best.addr)
 		}
 	}
 	return nil
@@ -224,12 +224,11 @@ func (f failure) checkOutdated(c clusterState, replicas []Replica, asked report)
 	anyAhead, level, refreshed := false, true, true
 	for _, replica := range replicas {
 		p := c.nodes[replica.Address]
-		data := replicaData{history: p.history, offset: p.offset, keys: p.keys}
 		listed, ok := asked.replica(replica.Address)
-		anyAhead = anyAhead || ok && listed.Refused == "" && !p.data.loading && data.isAhead(f.data, f.restarted)
+		anyAhead = anyAhead || ok && listed.Refused == "" && !p.Loading && p.isAhead(f.data, f.restarted)
 		if p.status == statusReplica {
-			level = level && p.replicaOffset == c.nodes[replicas[0].Address].replicaOffset
-			refreshed = refreshed && (!ok || listed.Offset == p.replicaOffset || listed.infoAge > failoverInfoPeriod)
+			level = level && p.ReplicaOffset == c.nodes[replicas[0].Address].ReplicaOffset
+			refreshed = refreshed && (!ok || listed.Offset == p.ReplicaOffset || listed.infoAge > failoverInfoPeriod)
 		}
 	}
 	switch {
@@ -246,18 +245,18 @@ func (f failure) checkOutdated(c clusterState, replicas []Replica, asked report)
 // records prove nothing.
 func (f failure) checkDemoted(c clusterState, replicas []Replica) error {
 	master := c.nodes[f.master.addr]
-	if master.status != statusReplica || !master.data.known {
+	if master.status != statusReplica || !master.HasStream {
 		return errors.New("the master " + master.reason)
 	}
-	if !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == master.masterAddr }) {
-		return fmt.Errorf("the master replicates from %s, which is not one of its replicas", master.masterAddr)
+	if !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == master.Master }) {
+		return fmt.Errorf("the master replicates from %s, which is not one of its replicas", master.Master)
 	}
 	if err := checkListed(c, replicas); err != nil {
 		return err
 	}
 	for _, replica := range replicas {
 		p := c.nodes[replica.Address]
-		if p.data.empty || p.data.loading {
+		if p.Empty || p.Loading {
 			return fmt.Errorf("replica %s is copying the data set", p.addr)
 		}
 		for _, other := range append([]Replica{{Address: master.addr}}, replicas...) {
@@ -271,6 +270,6 @@ func (f failure) checkDemoted(c clusterState, replicas []Replica) error {
 
 // lacksDataOf reports whether other has a part of the replication stream that p has not.
 func (p probeResult) lacksDataOf(other probeResult) bool {
-	lastCommon, related := p.history.commonOffset(other.history)
-	return !related || min(lastCommon, p.offset) < other.offset
+	lastCommon, related := p.History.CommonOffset(other.History)
+	return !related || min(lastCommon, p.Offset) < other.Offset
 }

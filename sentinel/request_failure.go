@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"holdfast/internal/nodeinfo"
 )
 
 // failureKind is a reason to request a failover.
@@ -29,7 +31,7 @@ type failure struct {
 	cause string     // for an operator
 	data  dataSample // the master's data when it was last served; zero if that is unknown
 
-	restarted replHistory // with masterOutdated, the history of the new process
+	restarted nodeinfo.History // with masterOutdated, the history of the new process
 }
 
 // minDemotedTime is how long the master must have been a replica to count as failed. A switchover

@@ -4,11 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
-	"time"
 
-	"holdfast/node"
+	"holdfast/internal/nodeinfo"
 )
 
 // A master that restarts before the Sentinels notice stays master, and its replicas copy whatever
@@ -37,24 +35,13 @@ func (m *stateMachine) restartBaseline(addr string) restartBaseline {
 
 // needsReplicas reports whether the replicas must be queried after a probe of the master.
 func (b restartBaseline) needsReplicas(p probeResult) bool {
-	return b.runID != "" && p.runID != "" && (p.runID != b.runID || b.outdated)
+	return b.runID != "" && p.RunID != "" && (p.RunID != b.runID || b.outdated)
 }
 
 // restartInfo is the state of replication after the master has restarted.
 type restartInfo struct {
-	replicas          []replicaData
+	replicas          []probeResult
 	partialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
-}
-
-// replicaData is what a replica reports about its data. If it did not reply, only addr and
-// announced are meaningful.
-type replicaData struct {
-	addr      string
-	announced string // host:port as it announces itself
-	history   replHistory
-	offset    int64
-	keys      int64     // -1 if unknown
-	startedAt time.Time // earliest possible start time of its process
 }
 
 // maxQueriedReplicas limits the replicas to query, because a Sentinel can list any number.
@@ -67,55 +54,30 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 	if len(replicas) == 0 {
 		return s
 	}
-	s.replicas = make([]replicaData, min(len(replicas), maxQueriedReplicas))
+	s.replicas = make([]probeResult, min(len(replicas), maxQueriedReplicas))
 	var wg sync.WaitGroup
 	for i := range s.replicas {
 		wg.Go(func() {
-			r, startedAt := &s.replicas[i], time.Now()
-			info := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			r.addr, r.announced, r.history, r.keys = replicas[i].Address, replicas[i].announced, parseReplHistory(info), -1
-			r.offset, _ = strconv.ParseInt(info["master_repl_offset"], 10, 64)
-			if info["loading"] == "0" {
-				r.keys = countKeys(info)
+			r, _ := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
+			if r.announced = replicas[i].announced; r.Loading {
+				r.Keys = -1
 			}
-			if uptime, err := strconv.ParseInt(info["uptime_in_seconds"], 10, 32); err == nil {
-				r.startedAt = startedAt.Add(-time.Duration(uptime+1) * time.Second)
-			}
+			s.replicas[i] = r
 		})
 	}
 	wg.Wait()
-	denied, _ := strconv.Atoi(p.queryInfo(ctx, master, "stats")["sync_partial_err"])
-	s.partialSyncDenied = denied > 0
+	stats, _ := p.queryInfo(ctx, master, "stats")
+	s.partialSyncDenied = stats.DeniedSyncs > 0
 	return s
-}
-
-// queryInfo returns the fields of the named INFO sections of a node, or nil if any request fails.
-func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) map[string]string {
-	var commands [][]string
-	for _, name := range sections {
-		commands = append(commands, []string{"INFO", name})
-	}
-	info := make(map[string]string)
-	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		replies, err := c.Pipeline(commands...)
-		for i := 0; err == nil && i < len(replies); i++ {
-			err = replies[i].Info(info)
-		}
-		return err
-	})
-	if err != nil {
-		return nil
-	}
-	return info
 }
 
 // advanceSample returns old with the offset and key count of the replica that has the most of the
 // old process's data.
 func (s restartInfo) advanceSample(old dataSample) dataSample {
 	for _, r := range s.replicas {
-		if r.history.id == old.ID && old.ID != "" && r.offset >= old.Offset {
-			if old.Offset = r.offset; r.keys >= 0 {
-				old.Keys = r.keys
+		if r.History.ID == old.ID && old.ID != "" && r.Offset >= old.Offset {
+			if old.Offset = r.Offset; r.Keys >= 0 {
+				old.Keys = r.Keys
 			}
 		}
 	}
@@ -125,11 +87,11 @@ func (s restartInfo) advanceSample(old dataSample) dataSample {
 // mayHaveDiscardedData reports whether a replica of the old process may have had data that the new
 // process lacks, and has already discarded it. A clean shutdown waits for attached replicas, so
 // afterwards none of them is denied a partial resynchronization unless it was restarted too.
-func (s restartInfo) mayHaveDiscardedData(old dataSample, current replHistory) bool {
+func (s restartInfo) mayHaveDiscardedData(old dataSample, current nodeinfo.History) bool {
 	return s.partialSyncDenied && slices.ContainsFunc(old.Attached, func(name string) bool {
-		return !slices.ContainsFunc(s.replicas, func(r replicaData) bool {
-			continues := current.prevID != "" && r.history.id == current.id && r.history.prevID == current.prevID
-			return r.announced == name && (r.history.id == old.ID || continues || r.startedAt.After(old.Time))
+		return !slices.ContainsFunc(s.replicas, func(r probeResult) bool {
+			continues := current.PrevID != "" && r.History.ID == current.ID && r.History.PrevID == current.PrevID
+			return r.announced == name && (r.History.ID == old.ID || continues || r.Uptime > 0 && r.startedAt.Add(-r.Uptime).After(old.Time))
 		})
 	})
 }
@@ -144,19 +106,19 @@ func (m *stateMachine) checkRestart(p probeResult) {
 	l.Ahead = nil
 	old := p.restart.advanceSample(l.Accepted)
 	detail := fmt.Sprintf("it had run id %.8s and %s at offset %d, and now has run id %.8s and %s at offset %d",
-		old.RunID, describeKeys(old.Keys), old.Offset, p.runID, describeKeys(p.keys), p.offset)
-	lastCommon, related := p.history.commonOffset(old.history())
-	loaded := related && p.history.prevID != "" // it loaded a snapshot of the old data
-	discarded := !l.Refused && !wasOutdated && p.history.usesSnapshots && p.restart.mayHaveDiscardedData(old, p.history)
+		old.RunID, describeKeys(old.Keys), old.Offset, p.RunID, describeKeys(p.Keys), p.Offset)
+	lastCommon, related := p.History.CommonOffset(old.history())
+	loaded := related && p.History.PrevID != "" // it loaded a snapshot of the old data
+	discarded := !l.Refused && !wasOutdated && p.History.UsesSnapshots && p.restart.mayHaveDiscardedData(old, p.History)
 	complete := loaded && lastCommon >= old.Offset && !discarded
 	outcome := "with OLDER data"
 	switch {
-	case p.keys == 0 && old.Keys > 0 && !complete:
+	case p.Keys == 0 && old.Keys > 0 && !complete:
 		outcome = "EMPTY"
 	case related && lastCommon < old.Offset:
-	case !related && p.keys >= 0 && 2*p.keys < old.Keys:
+	case !related && p.Keys >= 0 && 2*p.Keys < old.Keys:
 		outcome = "with DIFFERENT data"
-	case !related && p.history.usesSnapshots && old.Backlog && (p.keys > 0 || old.Keys > 0):
+	case !related && p.History.UsesSnapshots && old.Backlog && (p.Keys > 0 || old.Keys > 0):
 		detail += ", from a snapshot that the old process did not write at shutdown"
 	case discarded:
 		detail += "; a replica was denied a partial resynchronization"
@@ -186,9 +148,9 @@ func (m *stateMachine) checkReplicasAhead(p probeResult) {
 		connected, _ := p.findReplica(r.announced)
 		switch {
 		case !m.opts.requestFailover:
-		case r.isAhead(l.Accepted, p.history):
+		case r.isAhead(l.Accepted, p.History):
 			ahead = append(ahead, r.addr)
-		case r.keys < 0 && isListed && !listed.isDown() && connected.state != "online": // it is loading, or does not reply
+		case r.Keys < 0 && isListed && !listed.isDown() && connected.State != "online": // it is loading, or does not reply
 			ahead = append(ahead, r.addr+" (which cannot be checked yet)")
 		}
 	}
@@ -199,24 +161,24 @@ func (m *stateMachine) checkReplicasAhead(p probeResult) {
 	}
 }
 
-// isAhead reports whether the replica has data of the master's old process that the new one lacks.
-// The replica may have been promoted since, or may still have the data of the master before.
-func (r replicaData) isAhead(old dataSample, restarted replHistory) bool {
-	if old.ID == "" || r.history.id == "" || r.history.id == restarted.id || r.keys < 0 {
-		return false
-	}
-	replicaEnd, hasOldData := r.history.commonOffset(old.history())
-	masterEnd, loadedOldData := restarted.commonOffset(old.history())
-	if !loadedOldData {
-		return hasOldData && r.keys > 0
-	}
-	return hasOldData && min(replicaEnd, r.offset) > masterEnd
-}
-
 // describeKeys formats a key count, which is negative if it is unknown.
 func describeKeys(n int64) string {
 	if n < 0 {
 		return "an unknown number of keys"
 	}
 	return plural(n, "key")
+}
+
+// isAhead reports whether the replica has data of the master's old process that the new one lacks.
+// The replica may have been promoted since, or may still have the data of the master before.
+func (p probeResult) isAhead(old dataSample, restarted nodeinfo.History) bool {
+	if old.ID == "" || p.History.ID == "" || p.History.ID == restarted.ID || p.Keys < 0 {
+		return false
+	}
+	replicaEnd, hasOldData := p.History.CommonOffset(old.history())
+	masterEnd, loadedOldData := restarted.CommonOffset(old.history())
+	if !loadedOldData {
+		return hasOldData && p.Keys > 0
+	}
+	return hasOldData && min(replicaEnd, p.Offset) > masterEnd
 }

@@ -5,25 +5,26 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
 
 func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	snapshot := func(until int64) replHistory {
-		return replHistory{id: "new", prevID: "old", prevOffset: until, usesSnapshots: true}
+	snapshot := func(until int64) nodeinfo.History {
+		return nodeinfo.History{ID: "new", PrevID: "old", PrevOffset: until, UsesSnapshots: true}
 	}
-	emptyStart, appendOnly := replHistory{id: "new", usesSnapshots: true}, replHistory{id: "new"}
-	replica := func(resyncDenied bool, h replHistory, offset, keys int64) restartInfo {
-		return restartInfo{[]replicaData{{announced: "r", history: h, offset: offset, keys: keys}}, resyncDenied}
+	emptyStart, appendOnly := nodeinfo.History{ID: "new", UsesSnapshots: true}, nodeinfo.History{ID: "new"}
+	replica := func(resyncDenied bool, h nodeinfo.History, offset, keys int64) restartInfo {
+		return restartInfo{[]probeResult{{announced: "r", Info: nodeinfo.Info{History: h, Offset: offset, Keys: keys}}}, resyncDenied}
 	}
-	old, copied := replHistory{id: "old"}, replHistory{id: "new"}
+	old, copied := nodeinfo.History{ID: "old"}, nodeinfo.History{ID: "new"}
 	restartedReplica := replica(true, copied, 100, 10)
-	restartedReplica.replicas[0].startedAt = now.Add(time.Second)
+	restartedReplica.replicas[0].startedAt, restartedReplica.replicas[0].Uptime = now.Add(2*time.Second), time.Second
 
 	// The last probe found offset 100.
 	for name, c := range map[string]struct {
 		keysBefore, keys int64
-		history          replHistory
+		history          nodeinfo.History
 		restart          restartInfo
 		refused          bool
 	}{
@@ -31,7 +32,7 @@ func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 		"clean, replica continues":          {10, 10, snapshot(150), replica(true, snapshot(150), 170, 10), false},
 		"clean, replica behind":             {10, 10, snapshot(150), replica(true, old, 120, 10), false},
 		"clean, replica restarted":          {10, 10, snapshot(150), restartedReplica, false},
-		"clean, replica unreachable":        {10, 10, snapshot(150), replica(false, replHistory{}, 0, -1), false},
+		"clean, replica unreachable":        {10, 10, snapshot(150), replica(false, nodeinfo.History{}, 0, -1), false},
 		"clean, keys deleted":               {10, 0, snapshot(150), restartInfo{}, false},
 		"append-only":                       {10, 10, appendOnly, replica(true, copied, 0, 10), false},
 		"append-only, keys deleted":         {10, 0, appendOnly, replica(true, old, 150, 0), false},
@@ -39,20 +40,20 @@ func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 		"older than the probe":              {10, 10, snapshot(99), restartInfo{}, true},
 		"older than the replica":            {10, 10, snapshot(150), replica(false, old, 151, 10), true},
 		"replica has copied the stale data": {10, 10, snapshot(150), replica(true, copied, 150, 10), true},
-		"unreachable replica is denied":     {10, 10, snapshot(150), replica(true, replHistory{}, 0, -1), true},
+		"unreachable replica is denied":     {10, 10, snapshot(150), replica(true, nodeinfo.History{}, 0, -1), true},
 		"snapshot without an id":            {10, 10, emptyStart, restartInfo{}, true},
 		"empty, written since":              {0, 0, emptyStart, replica(false, old, 150, 1), true},
 		"empty, replica emptied too":        {0, 0, emptyStart, replica(true, copied, 0, 0), true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, now)
-			m.checkLineage(probeResult{addr: "a", startedAt: now, runID: "1", offset: 100, keys: c.keysBefore,
-				history: replHistory{id: "old", hasBacklog: true}, replicas: []connectedReplica{{addr: "r", state: "online"}}})
-			p := probeResult{addr: "a", runID: "2", keys: c.keys, history: c.history, restart: c.restart}
+			m.checkLineage(probeResult{addr: "a", startedAt: now, replicas: []connectedReplica{{Link: nodeinfo.Link{Name: "r", State: "online"}}}, Info: nodeinfo.Info{RunID: "1", Offset: 100, Keys: c.keysBefore,
+				History: nodeinfo.History{ID: "old", HasBacklog: true}}})
+			p := probeResult{addr: "a", restart: c.restart, Info: nodeinfo.Info{RunID: "2", Keys: c.keys, History: c.history}}
 			if m.checkLineage(p); m.lineage.Refused != c.refused {
 				t.Fatalf("Refused = %v, want the opposite; log: %v", m.lineage.Refused, m.logQueue)
 			}
-			p.runID, p.restart = "3", restartInfo{}
+			p.RunID, p.restart = "3", restartInfo{}
 			if m.checkLineage(p); c.refused && !m.lineage.Refused {
 				t.Error("the refused data was accepted after another restart")
 			}
@@ -63,8 +64,8 @@ func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 func TestRestartAtAnotherAddressIsNotAFailover(t *testing.T) {
 	m := newStateMachine("mymaster", options{lineage: config.LineageRequire}, time.Now())
 	for _, p := range []probeResult{
-		{addr: "192.0.2.1:6379", runID: "1", offset: 100, history: replHistory{id: "old"}},
-		{addr: "192.0.2.2:6379", runID: "2", offset: 50, history: replHistory{id: "new", prevID: "old", prevOffset: 50}},
+		{addr: "192.0.2.1:6379", Info: nodeinfo.Info{RunID: "1", Offset: 100, History: nodeinfo.History{ID: "old"}}},
+		{addr: "192.0.2.2:6379", Info: nodeinfo.Info{RunID: "2", Offset: 50, History: nodeinfo.History{ID: "new", PrevID: "old", PrevOffset: 50}}},
 	} {
 		m.addr, m.sentinels["s"] = p.addr, &sentinelState{report: report{addr: p.addr, announced: "redis-0:6379"}}
 		m.checkLineage(p)
@@ -75,30 +76,30 @@ func TestRestartAtAnotherAddressIsNotAFailover(t *testing.T) {
 }
 
 func TestRestartedMasterIsHeldWhileReplicaMayHaveMoreData(t *testing.T) {
-	oldData, copied := replicaData{addr: "r", history: replHistory{id: "old"}, offset: 150, keys: 10}, replicaData{addr: "r", history: replHistory{id: "new"}}
+	oldData, copied := probeResult{addr: "r", Info: nodeinfo.Info{History: nodeinfo.History{ID: "old"}, Offset: 150, Keys: 10}}, probeResult{addr: "r", Info: nodeinfo.Info{History: nodeinfo.History{ID: "new"}}}
 	for name, c := range map[string]struct {
-		replica replicaData
+		replica probeResult
 		flags   string
 		held    bool
 	}{
 		"has the data":       {oldData, "slave", true},
-		"is loading":         {replicaData{addr: "r", history: replHistory{id: "other"}, keys: -1}, "slave", true},
-		"does not reply":     {replicaData{addr: "r", keys: -1}, "slave", true},
-		"is down":            {replicaData{addr: "r", keys: -1}, "s_down,slave", false},
+		"is loading":         {probeResult{addr: "r", Info: nodeinfo.Info{History: nodeinfo.History{ID: "other"}, Keys: -1}}, "slave", true},
+		"does not reply":     {probeResult{addr: "r", Info: nodeinfo.Info{Keys: -1}}, "slave", true},
+		"is down":            {probeResult{addr: "r", Info: nodeinfo.Info{Keys: -1}}, "s_down,slave", false},
 		"has copied already": {copied, "slave", false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newStateMachine("mymaster", options{requestFailover: true}, time.Unix(1e9, 0))
 			m.addr = "a"
 			m.sentinels["s"] = &sentinelState{report: report{via: "s", addr: "a", replicas: []Replica{{Address: "r", Flags: c.flags}}}}
-			m.checkLineage(probeResult{addr: "a", runID: "1", offset: 100, keys: 10, history: replHistory{id: "old"}})
-			restarted := probeResult{addr: "a", runID: "2", history: replHistory{id: "new", usesSnapshots: true}, restart: restartInfo{replicas: []replicaData{c.replica}}}
+			m.checkLineage(probeResult{addr: "a", Info: nodeinfo.Info{RunID: "1", Offset: 100, Keys: 10, History: nodeinfo.History{ID: "old"}}})
+			restarted := probeResult{addr: "a", restart: restartInfo{replicas: []probeResult{c.replica}}, Info: nodeinfo.Info{RunID: "2", History: nodeinfo.History{ID: "new", UsesSnapshots: true}}}
 			m.checkLineage(restarted)
 			if held := m.lineageRefusal() != ""; held != c.held || held == (m.lineage.Losses == 1) {
 				t.Errorf("refusal %q and %d losses, want held = %v", m.lineageRefusal(), m.lineage.Losses, c.held)
 			}
-			if restarted.replicas = []connectedReplica{{state: "online"}}; c.replica.keys >= 0 { // an unreadable replica stays unreadable
-				restarted.restart.replicas = []replicaData{copied}
+			if restarted.replicas = []connectedReplica{{Link: nodeinfo.Link{State: "online"}}}; c.replica.Keys >= 0 { // an unreadable replica stays unreadable
+				restarted.restart.replicas = []probeResult{copied}
 			}
 			m.checkLineage(restarted)
 			if m.lineageRefusal() != "" || m.lineage.Losses != 1 {
@@ -111,10 +112,10 @@ func TestRestartedMasterIsHeldWhileReplicaMayHaveMoreData(t *testing.T) {
 // An append-only file gives the restarted master a replication id that the promoted replica never had.
 func TestRestartDuringFailoverDoesNotBreakLineage(t *testing.T) {
 	m := newStateMachine("mymaster", options{requestFailover: true, lineage: config.LineageRequire}, time.Unix(1e9, 0))
-	m.checkLineage(probeResult{addr: "a", runID: "1", offset: 100, keys: 10, history: replHistory{id: "old"}})
+	m.checkLineage(probeResult{addr: "a", Info: nodeinfo.Info{RunID: "1", Offset: 100, Keys: 10, History: nodeinfo.History{ID: "old"}}})
 	m.fences["leader"] = &fence{candidate: "b"}
-	m.checkLineage(probeResult{addr: "a", runID: "2", keys: 10, history: replHistory{id: "restarted"}})
-	m.checkLineage(probeResult{addr: "b", runID: "3", offset: 100, keys: 10, history: replHistory{id: "new", prevID: "old", prevOffset: 100}})
+	m.checkLineage(probeResult{addr: "a", Info: nodeinfo.Info{RunID: "2", Keys: 10, History: nodeinfo.History{ID: "restarted"}}})
+	m.checkLineage(probeResult{addr: "b", Info: nodeinfo.Info{RunID: "3", Offset: 100, Keys: 10, History: nodeinfo.History{ID: "new", PrevID: "old", PrevOffset: 100}}})
 	if m.lineage.Broken != "" {
 		t.Error(m.lineage.Broken)
 	}

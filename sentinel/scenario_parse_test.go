@@ -6,6 +6,8 @@ import (
 	"net"
 	"slices"
 	"strconv"
+
+	"holdfast/internal/nodeinfo"
 )
 
 // This file translates scenario commands into events, reports and probe results.
@@ -102,7 +104,7 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 	statuses := map[string]probeStatus{
 		"master": statusMaster, "replica": statusReplica, "loading": statusLoading, "noauth": statusAuthRequired, "no-role": statusRoleUnknown,
 	}
-	p := probeResult{runID: "r1", keys: 10, offset: 100, history: replHistory{id: "d"}}
+	p := probeResult{Info: nodeinfo.Info{RunID: "r1", Keys: 10, Offset: 100, History: nodeinfo.History{ID: "d"}}}
 	switch words[0] {
 	case "refuses-connections":
 		p.status, p.reason = statusConnFailed, "connection refused"
@@ -114,21 +116,21 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 			n, _ := strconv.Atoi(words[i+1])
 			switch words[i] {
 			case "runid":
-				p.runID = words[i+1]
+				p.RunID = words[i+1]
 			case "replid": // replication id; "replid y replid2 x until 90" continues stream x from offset 90
-				p.history.id = words[i+1]
+				p.History.ID = words[i+1]
 			case "replid2":
-				p.history.prevID = words[i+1]
+				p.History.PrevID = words[i+1]
 			case "until":
-				p.history.prevOffset = int64(n)
+				p.History.PrevOffset = int64(n)
 			case "info": // "info refused"
-				p.runID, p.history, p.offset, p.keys = "", replHistory{}, 0, -1
+				p.RunID, p.History, p.Offset, p.Keys = "", nodeinfo.History{}, 0, -1
 			case "acked":
 				p.ackedOffset = int64(n)
 			case "keys":
-				p.keys = int64(n)
+				p.Keys = int64(n)
 			case "offset":
-				p.offset = int64(n)
+				p.Offset = int64(n)
 			case "replicas":
 				p.attached, p.responsive = n, n
 			case "lagging":
@@ -140,7 +142,7 @@ func (s *scenario) parseProbeResult(words []string) probeResult {
 		s.t.Fatalf("unknown node command %q", words)
 	}
 	if p.status != statusMaster {
-		p.runID = ""
+		p.RunID = ""
 	}
 	return p
 }

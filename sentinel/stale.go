@@ -1,6 +1,10 @@
 package sentinel
 
-import "slices"
+import (
+	"slices"
+
+	"holdfast/internal/nodeinfo"
+)
 
 // Stale says which observations in MasterStats are out of date, because their source no longer
 // replies. Decisions keep using the last observation; the status shows it as unknown.
@@ -19,7 +23,7 @@ func (m *stateMachine) stale() Stale {
 	// If holdfast cannot log in, the links come from the Sentinels, unless it could earlier.
 	fromSentinels := recent && p.status == statusAuthRequired && !m.hasMasterInfo()
 	source := m.replicaSource()
-	return Stale{Links: !isMaster && !fromSentinels, Attached: !isMaster || p.runID == "", List: source.via == "" || !m.isRecent(source)}
+	return Stale{Links: !isMaster && !fromSentinels, Attached: !isMaster || p.RunID == "", List: source.via == "" || !m.isRecent(source)}
 }
 
 // Mask returns a copy of replicas without the observations that are out of date.
@@ -28,7 +32,7 @@ func (s Stale) Mask(replicas []Replica) []Replica {
 	for i := range replicas {
 		r := &replicas[i]
 		// A Sentinel keeps reporting the last INFO of a replica that no longer replies.
-		staleInfo := s.List || r.isDown() || hasFlag(r.Flags, "disconnected")
+		staleInfo := s.List || r.isDown() || nodeinfo.ParseFlags(r.Flags).Disconnected
 		fromMaster := r.Lag >= 0
 		if s.Links || staleInfo && !fromMaster {
 			r.LinkUnknown, r.LinkUp, r.Loading, r.Sync = true, false, false, ""

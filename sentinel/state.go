@@ -112,16 +112,16 @@ func (m *stateMachine) becomeServing(p probeResult) {
 	if m.view.State == Serving && m.view.Master == m.addr {
 		// While a script runs, a node replies to HELLO but refuses INFO, so the run id is missing.
 		// It is still the same process.
-		p.runID = cmp.Or(p.runID, m.view.RunID)
+		p.RunID = cmp.Or(p.RunID, m.view.RunID)
 	}
 	reason := m.adoptReason + "; reports role:master"
 	if p.status == statusAuthRequired {
 		reason = m.adoptReason + "; its role is not verified: " + p.reason
 	}
-	if m.served && p.runID != m.lastRunID && p.runID != "" && m.lastRunID != "" {
+	if m.served && p.RunID != m.lastRunID && p.RunID != "" && m.lastRunID != "" {
 		reason = "restarted; " + reason
 	}
-	m.served, m.lastRunID = true, cmp.Or(p.runID, m.lastRunID)
+	m.served, m.lastRunID = true, cmp.Or(p.RunID, m.lastRunID)
 	delete(m.oldMasters, m.addr)
 	m.setState(Serving, p, reason)
 	m.endOutage()
@@ -153,8 +153,8 @@ func (m *stateMachine) setState(s State, p probeResult, reason string) {
 		next.Overtaken = time.Time{}
 	}
 	next.State, next.Epoch, next.Master, next.Failover = s, m.epoch, m.addr, m.failoverNumber()
-	next.Proven, next.RunID, next.Stream = p.status == statusMaster, p.runID, p.history.id
-	next.Promotion = cmp.Or(p.history.prevID, next.Promotion) // Redis clears it when it frees the backlog
+	next.Proven, next.RunID, next.Stream = p.status == statusMaster, p.RunID, p.History.ID
+	next.Promotion = cmp.Or(p.History.PrevID, next.Promotion) // Redis clears it when it frees the backlog
 	if m.reason = reason; next.sameAs(&m.view) {
 		return
 	}

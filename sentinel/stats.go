@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/durations"
+	"holdfast/internal/nodeinfo"
 )
 
 // Stats is a snapshot of everything that a Group knows. It is read-only: the maps, slices and Views
@@ -87,7 +88,7 @@ func (s SentinelStats) Names() (list string) {
 			continue
 		}
 		list += fmt.Sprintf("%s %s in epoch %d", r.Name, cmp.Or(r.Address, "-"), r.Epoch)
-		if hasFlag(r.Flags, "s_down") {
+		if nodeinfo.ParseFlags(r.Flags).Down {
 			list += " is down"
 		}
 	}
@@ -247,7 +248,7 @@ func (m *stateMachine) stats() *MasterStats {
 		s.ReplicaSet = m.usable.set
 	}
 	if m.verified.addr == m.addr {
-		s.Offset, s.Keys, s.LastProof = m.verified.offset, m.verified.keys, m.verified.finishedAt
+		s.Offset, s.Keys, s.LastProof = m.verified.Offset, m.verified.Keys, m.verified.finishedAt
 	}
 	if p := m.probes[m.addr]; p.status == statusMaster || p.status == statusAuthRequired {
 		s.Affirmed = p.startedAt

@@ -55,16 +55,16 @@ type switchover struct {
 	t             *Tracker
 	p             prober
 	startedAt     time.Time
-	oldView       *View              // the serving View before the switchover
-	master        replicationState   // the old master
-	candidates    []replicationState // replicas that Sentinel may promote
-	target        string             // the candidate that it should promote; "" for any
-	ackedOffset   int64              // offset that all candidates had reached before the failover
-	via           string             // address of the Sentinel that will start the failover
-	undo          []func()           // called in reverse order
-	demoted       bool               // holdfast demoted the old master
-	demotionSaved bool               // the old master then rewrote its configuration file
-	fencedAt      time.Time          // when the hold began
+	oldView       *View         // the serving View before the switchover
+	master        probeResult   // the old master
+	candidates    []probeResult // replicas that Sentinel may promote
+	target        string        // the candidate that it should promote; "" for any
+	ackedOffset   int64         // offset that all candidates had reached before the failover
+	via           string        // address of the Sentinel that will start the failover
+	undo          []func()      // called in reverse order
+	demoted       bool          // holdfast demoted the old master
+	demotionSaved bool          // the old master then rewrote its configuration file
+	fencedAt      time.Time     // when the hold began
 }
 
 // Switchover runs a planned failover. It returns nil once another master is served or, with DryRun,
@@ -235,7 +235,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if master.role != "master" || master.runID != s.master.runID {
+	if master.Role != "master" || master.RunID != s.master.RunID {
 		return fmt.Errorf("%s has restarted or is no longer master", s.master.addr)
 	}
 	for _, candidate := range s.candidates {
@@ -244,16 +244,16 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 			if err != nil {
 				return fmt.Errorf("waiting for the replicas: %w", err)
 			}
-			if replica.offset >= master.offset {
+			if replica.AppliedOffset() >= master.AppliedOffset() {
 				break
 			}
 			if !sleep(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.addr, replica.offset, master.offset, replicaSyncTimeout)
+				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.addr, replica.AppliedOffset(), master.AppliedOffset(), replicaSyncTimeout)
 			}
 		}
 	}
-	s.ackedOffset = master.offset
-	s.progressf("replicated: %s caught up to offset %d", plural(len(s.candidates), "replica"), master.offset)
+	s.ackedOffset = master.AppliedOffset()
+	s.progressf("replicated: %s caught up to offset %d", plural(len(s.candidates), "replica"), master.AppliedOffset())
 	return nil
 }
 

@@ -4,51 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
-
-// replicationState is a node's role and replication offset.
-type replicationState struct {
-	addr, role, runID string
-	announced         string // host:port as the Sentinels announce it; set for candidates
-	masterAddr        string // for a replica, the host:port of its master
-	fullSyncs         int    // full copies that it has been asked for
-	offset            int64
-	writable          bool // a replica with replica-read-only no
-	linkUp            bool
-	version           node.Version
-}
-
-// queryReplication queries a node's replication state on a new connection.
-func (p prober) queryReplication(ctx context.Context, addr string) (replicationState, error) {
-	info := make(map[string]string)
-	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		replies, err := c.Pipeline([]string{"INFO", "server"}, []string{"INFO", "replication"}, []string{"INFO", "stats"})
-		for i := 0; i < len(replies) && err == nil; i++ {
-			err = replies[i].Info(info)
-		}
-		return err
-	})
-	if err != nil {
-		return replicationState{}, fmt.Errorf("query %s: %w", addr, err)
-	}
-	state := replicationState{addr: addr, role: info["role"], runID: info["run_id"], linkUp: info["master_link_status"] == "up", version: node.ParseVersion(info)}
-	state.masterAddr = net.JoinHostPort(info["master_host"], info["master_port"])
-	state.writable = info["slave_read_only"] == "0"
-	state.fullSyncs, _ = strconv.Atoi(info["sync_full"])
-	offset := info["master_repl_offset"]
-	if state.role != "master" {
-		offset = info["slave_repl_offset"]
-	}
-	state.offset, err = strconv.ParseInt(offset, 10, 64)
-	return state, err
-}
 
 // sendToSentinel sends one command to a Sentinel on a new connection.
 func (g *Group) sendToSentinel(ctx context.Context, addr string, args ...string) error {
@@ -101,9 +62,9 @@ func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error 
 			case r.Name != s.Master || !r.Known || !stats.Connected:
 			case r.Address != s.oldView.Master || r.Epoch != s.oldView.Epoch:
 				return fmt.Errorf("the Sentinel at %s reports master %s in epoch %d, but holdfast uses %s in epoch %d", stats.Address, r.Address, r.Epoch, s.oldView.Master, s.oldView.Epoch)
-			case r.Stage != "" || hasFlag(r.Flags, "failover_in_progress"):
+			case r.Stage != "" || nodeinfo.ParseFlags(r.Flags).FailingOver:
 				return fmt.Errorf("the Sentinel at %s is already leading a failover (failover-state %s)", stats.Address, r.Stage)
-			case strings.Contains(r.Flags, "_down"):
+			case nodeinfo.ParseFlags(r.Flags).Down:
 				return fmt.Errorf("the Sentinel at %s considers %s down", stats.Address, r.Address)
 			case s.via == "" && stats.Subscribed && !stats.Tilt:
 				s.via = stats.Address
@@ -126,8 +87,8 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 	if s.master, err = s.p.queryReplication(ctx, s.oldView.Master); err != nil {
 		return err
 	}
-	if s.master.role != "master" {
-		return fmt.Errorf("%s reports role:%s", s.oldView.Master, s.master.role)
+	if s.master.Role != "master" {
+		return fmt.Errorf("%s reports role:%s", s.oldView.Master, s.master.Role)
 	}
 	s.awaitReplicasConnected(ctx)
 	for _, r := range s.oldView.Replicas() {
@@ -139,18 +100,18 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		switch {
 		case err != nil:
 			return fmt.Errorf("replica %s could be promoted, but cannot be checked: %w", r.Address, err)
-		case candidate.role != "slave":
-			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.role)
-		case !candidate.linkUp:
+		case candidate.Role != "slave":
+			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.Role)
+		case !candidate.LinkUp:
 			return fmt.Errorf("replica %s could be promoted, but its link to the master is down", r.Address)
-		case r.isSilent() && candidate.offset < s.master.offset:
+		case r.isSilent() && candidate.AppliedOffset() < s.master.AppliedOffset():
 			return fmt.Errorf("replica %s could be promoted, but it has not acknowledged replication for several seconds", r.Address)
-		case s.master.offset-candidate.offset > maxSwitchoverLag:
-			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.offset-candidate.offset, maxSwitchoverLag)
+		case s.master.AppliedOffset()-candidate.AppliedOffset() > maxSwitchoverLag:
+			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.AppliedOffset()-candidate.AppliedOffset(), maxSwitchoverLag)
 		}
 		candidate.announced = r.announced
 		s.candidates = append(s.candidates, candidate)
-		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.offset-candidate.offset, 0), "byte"))
+		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
 	}
 	if len(s.candidates) == 0 {
 		return fmt.Errorf("no replica of %s can take over", s.oldView.Master)
@@ -181,7 +142,7 @@ func (s *switchover) awaitReplicasConnected(ctx context.Context) {
 		if r.isDown() { // a short down-after-milliseconds ends before Sentinel reconnects
 			return slices.ContainsFunc(s.oldView.Replicas(), func(known Replica) bool { return known.Address == r.Address && known.LinkUp })
 		}
-		return hasFlag(r.Flags, "disconnected")
+		return nodeinfo.ParseFlags(r.Flags).Disconnected
 	}
 	// The last poll may predate the end of the previous switchover, which closed Sentinel's connections.
 	for slices.ContainsFunc(s.t.pollSentinels(ctx).reachable, func(r report) bool { return slices.ContainsFunc(r.replicas, isReconnecting) }) {
@@ -222,7 +183,7 @@ func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
 		for _, r := range stats.Masters {
 			for _, replica := range r.Replicas {
 				if r.Name == s.Master && stats.Connected && replica.Role == "master" &&
-					slices.ContainsFunc(s.candidates, func(c replicationState) bool { return c.addr == replica.Address }) {
+					slices.ContainsFunc(s.candidates, func(c probeResult) bool { return c.addr == replica.Address }) {
 					return stats.Address, replica.Address
 				}
 			}

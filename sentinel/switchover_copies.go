@@ -15,7 +15,7 @@ func (s *switchover) reportCopies() {
 	ctx, cancel := context.WithTimeout(context.Background(), followTimeout)
 	defer cancel()
 	master := s.t.View().Master
-	nodes := slices.Concat([]replicationState{s.master}, s.candidates)
+	nodes := slices.Concat([]probeResult{s.master}, s.candidates)
 	expected := len(nodes) - 1
 	if !s.demoted {
 		expected--
@@ -40,9 +40,9 @@ func (s *switchover) reportCopies() {
 }
 
 // countFollowers returns how many nodes have loaded the data of master and replicate directly from it.
-func (s *switchover) countFollowers(ctx context.Context, master string, nodes []replicationState) (n int) {
+func (s *switchover) countFollowers(ctx context.Context, master string, nodes []probeResult) (n int) {
 	for _, node := range nodes {
-		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.linkUp && s.g.resolver.resolveCachedAddr(now.masterAddr) == master {
+		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.LinkUp && s.g.resolver.resolveCachedAddr(now.Master) == master {
 			n++
 		}
 	}
@@ -50,10 +50,10 @@ func (s *switchover) countFollowers(ctx context.Context, master string, nodes []
 }
 
 // countCopies returns how many full copies the nodes have been asked for since the checks.
-func (s *switchover) countCopies(ctx context.Context, nodes []replicationState) (n int) {
+func (s *switchover) countCopies(ctx context.Context, nodes []probeResult) (n int) {
 	for _, before := range nodes {
-		if now, err := s.p.queryReplication(ctx, before.addr); err == nil && now.runID == before.runID {
-			n += now.fullSyncs - before.fullSyncs
+		if now, err := s.p.queryReplication(ctx, before.addr); err == nil && now.RunID == before.RunID {
+			n += now.FullSyncs - before.FullSyncs
 		}
 	}
 	return n

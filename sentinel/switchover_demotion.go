@@ -37,7 +37,7 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	if s.LateDemotion {
 		return "--late-demotion"
 	}
-	if v := s.master.version; v.Known() && v.Major < 4 {
+	if v := s.master.Version; v.Known() && v.Major < 4 {
 		return v.String() + " cannot continue replication from another master"
 	}
 	if err := s.checkDemotionRights(ctx); node.Refused(err) {
@@ -48,7 +48,7 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	// A writable replica would accept its clients' writes, and without a full copy it would keep them.
 	// If the setting cannot be read, the replicas' INFO suggests it.
 	readOnly, err := s.configGet(ctx, s.oldView.Master, "replica-read-only")
-	if readOnly == "no" || err != nil && slices.ContainsFunc(s.candidates, func(r replicationState) bool { return r.writable }) {
+	if readOnly == "no" || err != nil && slices.ContainsFunc(s.candidates, func(r probeResult) bool { return r.Writable }) {
 		return "with replica-read-only no, it would accept writes as a replica"
 	}
 	return ""
@@ -61,7 +61,7 @@ func (s *switchover) checkDemotionRights(ctx context.Context) error {
 		if _, err := c.Do("MULTI"); err != nil {
 			return err
 		}
-		for _, command := range [][]string{{nameIn(s.master.version, "REPLICAOF"), "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
+		for _, command := range [][]string{{nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
 			// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
 			if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
 				return err
@@ -73,7 +73,7 @@ func (s *switchover) checkDemotionRights(ctx context.Context) error {
 
 // oldMasterDemotion returns the demotion of the old master to a replica of an announced address.
 func (s *switchover) oldMasterDemotion(announced string) demotion {
-	return demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.master.runID, ackedOffset: s.ackedOffset}
+	return demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.master.RunID, ackedOffset: s.ackedOffset}
 }
 
 // failOverEarly runs the failover, and demotes the old master as soon as Sentinel has selected a
@@ -83,7 +83,7 @@ func (s *switchover) failOverEarly(ctx context.Context) error {
 	c, err := s.p.nodes.Connect(ctx, s.oldView.Master, s.p.login, s.p.timeout)
 	if err == nil {
 		defer c.Close()
-		err = checkRunID(c, s.master.runID)
+		err = checkRunID(c, s.master.RunID)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", s.oldView.Master, err)
@@ -122,7 +122,7 @@ func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadli
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(s.candidates, func(r replicationState) bool { return r.addr == selected })
+	i := slices.IndexFunc(s.candidates, func(r probeResult) bool { return r.addr == selected })
 	if i < 0 {
 		return fmt.Errorf("the Sentinel selected %s, which holdfast has not checked", selected)
 	}
@@ -130,7 +130,7 @@ func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadli
 	if err != nil {
 		return err
 	}
-	_, err = c.Do(nameIn(s.master.version, "REPLICAOF"), host, port)
+	_, err = c.Do(nameIn(s.master.Version, "REPLICAOF"), host, port)
 	switch {
 	case node.Refused(err):
 		return err
@@ -237,7 +237,7 @@ func (s *switchover) undoDemotion() error {
 	defer cancel()
 	for {
 		err := s.p.withOldMaster(ctx, s.oldMasterDemotion(""), func(c *node.Conn) error {
-			_, err := c.Do(nameIn(s.master.version, "REPLICAOF"), "NO", "ONE")
+			_, err := c.Do(nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE")
 			return err
 		})
 		switch {
@@ -247,7 +247,7 @@ func (s *switchover) undoDemotion() error {
 			return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
 		case !sleep(ctx, retryInterval, nil):
 			return fmt.Errorf("no Sentinel announced a new master in time, and %s may still be a replica (%w); "+
-				"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.version, "REPLICAOF"))
+				"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.Version, "REPLICAOF"))
 		}
 	}
 }

@@ -68,7 +68,7 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 		return err
 	}
 	if original != strconv.Itoa(targetPriority) {
-		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, nameIn(s.master.version, prioritySetting), original)
+		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, nameIn(s.master.Version, prioritySetting), original)
 		s.undo = append(s.undo, func() { s.restorePriority(original) })
 		if err := s.setTargetPriority(ctx, strconv.Itoa(targetPriority)); err != nil {
 			return err
@@ -126,11 +126,11 @@ func (s *switchover) restorePriority(original string) {
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, nameIn(s.master.version, prioritySetting), original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, nameIn(s.master.Version, prioritySetting), original, err)
 			return
 		}
 	}
-	if current, err := s.p.queryReplication(ctx, s.target); err == nil && current.role == "master" {
+	if current, err := s.p.queryReplication(ctx, s.target); err == nil && current.Role == "master" {
 		s.rewriteConfig(ctx, s.target)
 	}
 	s.progressf("restored: %s %s on %s", prioritySetting, original, s.target)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 )
 
@@ -93,7 +94,7 @@ func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
 	replica, stale := cluster.addReplica(t, nil), cluster.sentinels[2]
 	listReplica(stale, replica, map[string]string{"role-reported": "master"})
 	s := newTestSwitchover(t, cluster, cluster.master.Addr())
-	s.candidates, s.DryRun = []replicationState{{addr: replica}}, true
+	s.candidates, s.DryRun = []probeResult{{addr: replica}}, true
 	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), stale.Addr()+" still considers "+replica) {
 		t.Errorf("dry run returned %v, want an error about the stale role", err)
 	}
@@ -225,7 +226,7 @@ func TestSwitchoverSkipsDemotionIfNewMasterLacksWrites(t *testing.T) {
 	eventually(t, "the key is replicated", func() bool { return mustDo(t, replica, "DBSIZE") != "0" })
 	mustDo(t, replica, "REPLICAOF", "NO", "ONE")
 	mustDo(t, master, "SET", "one", "has it")
-	s.master = replicationState{addr: master.Addr, runID: s.oldView.RunID}
+	s.master = probeResult{addr: master.Addr, Info: nodeinfo.Info{RunID: s.oldView.RunID}}
 	if err := s.awaitOffsets(t.Context()); err != nil {
 		t.Fatal(err)
 	}

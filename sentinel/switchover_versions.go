@@ -13,22 +13,22 @@ func (s *switchover) reportVersions() {
 			continue
 		}
 		var older []string
-		for _, n := range slices.Concat([]replicationState{s.master}, s.candidates) {
-			if n.version.Lacks(candidate.version) {
-				older = append(older, n.addr+" ("+n.version.String()+")")
+		for _, n := range slices.Concat([]probeResult{s.master}, s.candidates) {
+			if n.Version.Lacks(candidate.Version) {
+				older = append(older, n.addr+" ("+n.Version.String()+")")
 			}
 		}
 		if len(older) > 0 {
 			consequence := "some replicas cannot follow it"
-			if s.master.version.Lacks(candidate.version) {
+			if s.master.Version.Lacks(candidate.Version) {
 				consequence = "there is no way back"
 			}
 			s.progressf("warning: if %s (%s) is promoted, %s: %s may skip its writes or fail to load its data until upgraded, and will not confirm writes (acknowledge)",
-				candidate.addr, candidate.version, consequence, strings.Join(older, ", "))
+				candidate.addr, candidate.Version, consequence, strings.Join(older, ", "))
 		}
-		if candidate.version.Lacks(s.master.version) {
+		if candidate.Version.Lacks(s.master.Version) {
 			s.progressf("warning: if %s (%s) is promoted, writes may be lost: it skips the commands of the master (%s) that it does not know, even if its offset is equal",
-				candidate.addr, candidate.version, s.master.version)
+				candidate.addr, candidate.Version, s.master.Version)
 		}
 	}
 }

@@ -2,13 +2,13 @@ package sentinel
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -45,7 +45,7 @@ func (s *switchover) fenceWriters(ctx context.Context) error {
 	if isFenceValue(original) {
 		return s.otherFenceError(original)
 	}
-	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, nameIn(s.master.version, minReplicasSetting), original)
+	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, nameIn(s.master.Version, minReplicasSetting), original)
 	fenceValue := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
 	owns := func(current string) bool { return current == fenceValue } // the only possible check if the reply is lost
 	s.undo = append(s.undo, func() { s.restoreMinReplicas(owns, original) })
@@ -86,7 +86,7 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 		if err != nil {
 			return err
 		}
-		got, err := replies[0].Fields()
+		got, err := nodeinfo.ReadConfig(replies[0])
 		original = got[name]
 		return err
 	})
@@ -95,15 +95,7 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 
 func (s *switchover) configGet(ctx context.Context, addr, name string) (value string, err error) {
 	err = s.withConn(ctx, addr, func(c *node.Conn) error {
-		name := nameOn(c, name)
-		reply, err := c.Do("CONFIG", "GET", name)
-		if err != nil {
-			return err
-		}
-		got, err := reply.Fields()
-		if value = got[name]; err == nil && value == "" {
-			err = errors.New("CONFIG GET returned no value for " + name)
-		}
+		value, err = nodeinfo.ConfigGet(c, nameOn(c, name))
 		return err
 	})
 	return value, err
@@ -141,11 +133,11 @@ func (s *switchover) restoreMinReplicas(owns func(current string) bool, original
 			break
 		}
 		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, nameIn(s.master.version, minReplicasSetting), original, err)
+			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, nameIn(s.master.Version, minReplicasSetting), original, err)
 			return
 		}
 	}
-	if current, err := s.p.queryReplication(ctx, s.oldView.Master); s.demotionSaved || err == nil && current.role != "master" {
+	if current, err := s.p.queryReplication(ctx, s.oldView.Master); s.demotionSaved || err == nil && current.Role != "master" {
 		s.rewriteConfig(ctx, s.oldView.Master)
 	}
 	s.progressf("restored: %s %s on %s", minReplicasSetting, original, s.oldView.Master)

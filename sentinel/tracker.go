@@ -315,7 +315,7 @@ func (t *Tracker) runDemotion(ctx context.Context, d demotion) { t.demotionResul
 // ctx is done.
 func (t *Tracker) runProbe(ctx context.Context, addr string, baseline restartBaseline) {
 	p := t.probeAndCompare(ctx, addr, baseline)
-	if p.goodReplicas > 0 && t.View().ReplicaSet().BelowMinReplicas {
+	if p.GoodReplicas > 0 && t.View().ReplicaSet().BelowMinReplicas {
 		p.minReplicas = t.prober.queryMinReplicas(ctx, addr)
 	}
 	t.probeResults <- p

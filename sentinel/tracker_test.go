@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
 
 const (
@@ -39,7 +40,7 @@ func newTestTracker(t *testing.T) *testTracker {
 			tr.maxConcurrent.Store(n)
 		}
 		defer inFlight.Add(-1)
-		p := probeResult{addr: addr, startedAt: time.Now(), runID: "abc", status: (*tr.probeFunc.Load())(ctx, addr)}
+		p := probeResult{addr: addr, startedAt: time.Now(), status: (*tr.probeFunc.Load())(ctx, addr), Info: nodeinfo.Info{RunID: "abc"}}
 		p.finishedAt, p.reason = time.Now(), p.status.String()
 		return p
 	}

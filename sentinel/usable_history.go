@@ -5,6 +5,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	"holdfast/internal/nodeinfo"
 )
 
 // With acknowledge: all, a write must reach every replica that Sentinel could make the next master.
@@ -41,7 +43,7 @@ func (m *stateMachine) updateReplicaSet(replicas []Replica) {
 	if v.Serving() && (v.Master != h.view.Master || v.RunID != "" && h.view.RunID != "" && (v.RunID != h.view.RunID || v.Promotion != h.view.Promotion)) {
 		promotedAt := m.promotionTime()
 		*h = replicaHistory{view: v, versions: h.versions, absences: make(map[string]absence),
-			set: &ReplicaSet{PromotedAt: promotedAt, BelowMinReplicas: !promotedAt.IsZero() && m.verified.hasMinReplicas}}
+			set: &ReplicaSet{PromotedAt: promotedAt, BelowMinReplicas: !promotedAt.IsZero() && m.verified.HasMinReplicas}}
 	}
 	if h.set == nil || m.addr != h.view.Master {
 		return
@@ -61,7 +63,7 @@ func (m *stateMachine) updateReplicaSet(replicas []Replica) {
 			set.LostAt = m.now
 		}
 		set.ObservedAt, set.Peak, h.acking = p.startedAt, max(set.Peak, acking), acking
-		set.BelowMinReplicas = set.BelowMinReplicas && p.hasMinReplicas && (p.minReplicas == 0 || p.goodReplicas < p.minReplicas)
+		set.BelowMinReplicas = set.BelowMinReplicas && p.HasMinReplicas && (p.minReplicas == 0 || p.GoodReplicas < p.minReplicas)
 	}
 	h.set = set
 }
@@ -72,7 +74,7 @@ func (m *stateMachine) promotionTime() time.Time {
 	switch {
 	case m.usable.set != nil:
 		return m.now
-	case m.verified.history.prevID != "":
+	case m.verified.History.PrevID != "":
 		return m.replicaSource().roleSince
 	}
 	return time.Time{}
@@ -94,7 +96,7 @@ func (m *stateMachine) classifyReplicas(set *ReplicaSet, replicas []Replica) (ac
 		case m.hasMasterInfo():
 		case r.isDown():
 			set.silent = append(set.silent, ReplicaAck{r.announced, anyOffset})
-		case r.Usable() && !hasFlag(r.Flags, "disconnected"):
+		case r.Usable() && !nodeinfo.ParseFlags(r.Flags).Disconnected:
 			set.required = append(set.required, r.announced)
 		}
 	}
@@ -104,12 +106,12 @@ func (m *stateMachine) classifyReplicas(set *ReplicaSet, replicas []Replica) (ac
 	set.older = append(set.older, m.olderUnlistedNodes(replicas)...)
 	for _, c := range m.verified.replicas {
 		switch {
-		case c.state != "online" || c.loading || slices.Contains(set.older, c.addr):
+		case c.State != "online" || c.loading || slices.Contains(set.older, c.Name):
 		case !c.isAttached(MaxSilence):
-			set.silent = append(set.silent, ReplicaAck{c.addr, c.offset})
+			set.silent = append(set.silent, ReplicaAck{c.Name, c.Offset})
 		default:
-			if set.Usable++; c.offset > 0 {
-				set.required = append(set.required, c.addr)
+			if set.Usable++; c.Offset > 0 {
+				set.required = append(set.required, c.Name)
 			}
 		}
 	}
@@ -194,7 +196,7 @@ func (m *stateMachine) wouldPrefer(rep report, addr string, priority int) bool {
 	}
 	// An offset in the stream of an earlier master can exceed that of this one.
 	otherStream := m.hasMasterInfo() && (r.Master != m.addr || !r.LinkUp) && rep.receivedAt.Add(-r.infoAge).Before(m.verified.startedAt)
-	return r.Priority < priority || r.Priority == priority && otherStream && r.Offset > max(m.verified.offset, NoOffset)
+	return r.Priority < priority || r.Priority == priority && otherStream && r.Offset > max(m.verified.Offset, NoOffset)
 }
 
 // haveSentinelsRepliedSince reports whether every responsive Sentinel, and at least a quorum, has

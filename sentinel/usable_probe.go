@@ -2,11 +2,13 @@ package sentinel
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strconv"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -36,8 +38,8 @@ func (m *stateMachine) nextVersionQuery(replicas []Replica) (next nodeVersion) {
 			return !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == addr })
 		})
 	}
-	if p := m.verified; p.addr == m.addr && p.data.version.Known() {
-		versions[p.addr] = nodeVersion{addr: p.addr, version: p.data.version} // for when it becomes a replica
+	if p := m.verified; p.addr == m.addr && p.Version.Known() {
+		versions[p.addr] = nodeVersion{addr: p.addr, version: p.Version} // for when it becomes a replica
 	}
 	for _, r := range replicas {
 		switch v := versions[r.Address]; {
@@ -60,7 +62,7 @@ func (m *stateMachine) nextVersionQuery(replicas []Replica) (next nodeVersion) {
 // Sentinels do not list. A demoted master replicates for a while before they do.
 func (m *stateMachine) olderUnlistedNodes(replicas []Replica) (addrs []string) {
 	for addr, v := range m.usable.versions {
-		if v.version.Lacks(m.verified.data.version) && !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == addr }) {
+		if v.version.Lacks(m.verified.Version) && !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == addr }) {
 			addrs = append(addrs, addr)
 		}
 	}
@@ -82,15 +84,11 @@ func (t *Tracker) runVersionQuery(ctx context.Context, v nodeVersion) {
 // the master does not tell.
 func (p prober) queryMinReplicas(ctx context.Context, addr string) (n int) {
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		name := nameOn(c, minReplicasSetting)
-		reply, err := c.Do("CONFIG", "GET", name)
-		if err == nil {
-			settings, _ := reply.Fields()
-			n, _ = strconv.Atoi(settings[name])
-		}
+		value, err := nodeinfo.ConfigGet(c, nameOn(c, minReplicasSetting))
+		n, _ = strconv.Atoi(value)
 		return err
 	})
-	if err != nil && !node.Refused(err) {
+	if err != nil && !node.Refused(err) && !errors.Is(err, nodeinfo.ErrNoSetting) {
 		return 0 // the next probe asks again
 	}
 	return max(n, 1)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/loglimit"
 	"holdfast/node"
 )
@@ -373,7 +374,7 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 	}
 	r.parseReplicas(m.replicas, resolve)
 	for _, replica := range r.replicas {
-		if replica.isDown() || hasFlag(replica.Flags, "disconnected") {
+		if replica.isDown() || nodeinfo.ParseFlags(replica.Flags).Disconnected {
 			w.group.resolver.refresh(replica.Address)
 		}
 	}
