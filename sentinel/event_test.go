@@ -2,6 +2,8 @@ package sentinel
 
 import (
 	"testing"
+
+	"holdfast/sentinel/internal/resolve"
 )
 
 func TestParseEventHandlesValidAndMalformedPayloads(t *testing.T) {
@@ -32,7 +34,7 @@ func TestParseEventHandlesValidAndMalformedPayloads(t *testing.T) {
 		{"", "\x00\xff", event{}},
 	} {
 		c.want.kind = c.channel
-		if got := parseEvent(c.channel, c.payload, newAddrResolver(nil, nil).resolveCached); got != c.want {
+		if got := parseEvent(c.channel, c.payload, resolve.New(nil, nil).Cached); got != c.want {
 			t.Errorf("parseEvent(%s, %q) = %+v, want %+v", c.channel, c.payload, got, c.want)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/node"
+	"holdfast/sentinel/internal/resolve"
 )
 
 // Group monitors one set of Sentinels and tracks all configured masters.
@@ -22,7 +23,7 @@ type Group struct {
 	log        zerolog.Logger
 	sentinels  node.Servers
 	nodes      node.Servers
-	resolver   *addrResolver
+	resolver   *resolve.Resolver
 	names      []string
 	trackers   map[string]*Tracker
 	requesters map[string]*requester       // by master name; empty unless failover.on_crash is request
@@ -46,15 +47,15 @@ func New(s config.Sentinel, f config.Failover, masters map[string]config.Login, 
 type dialer = func(ctx context.Context, network, address string) (net.Conn, error)
 
 func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Login, nodes config.ClientTLS, log zerolog.Logger, dial dialer) *Group {
-	resolver := newAddrResolver(s.AddressMap, systemLookup)
+	resolver := resolve.New(s.AddressMap, resolve.SystemLookup)
 	find := func(ctx context.Context, host string) ([]netip.Addr, error) {
-		return resolver.lookupHost(ctx, host, true)
+		return resolver.LookupHost(ctx, host, true)
 	}
-	onDialFailure := func(addr string) { resolver.refresh(addr) }
+	onDialFailure := func(addr string) { resolver.Refresh(addr) }
 	g := &Group{
 		conf: s, log: log,
-		sentinels:      node.Servers{TLS: s.TLS.WithAliases(resolver.aliases), Key: "sentinel.tls", Dial: dial, Find: find, OnUnreachable: onDialFailure},
-		nodes:          node.Servers{TLS: nodes.WithAliases(resolver.aliases), Key: "redis.tls", Dial: dial, OnUnreachable: onDialFailure},
+		sentinels:      node.Servers{TLS: s.TLS.WithAliases(resolver.Aliases), Key: "sentinel.tls", Dial: dial, Find: find, OnUnreachable: onDialFailure},
+		nodes:          node.Servers{TLS: nodes.WithAliases(resolver.Aliases), Key: "redis.tls", Dial: dial, OnUnreachable: onDialFailure},
 		resolver:       resolver,
 		names:          slices.Sorted(maps.Keys(masters)),
 		trackers:       make(map[string]*Tracker),
@@ -64,7 +65,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		peerUpdates:    make(chan peerUpdate),
 		reviewRequests: make(chan struct{}, 1),
 	}
-	resolver.onChange = func() {
+	resolver.OnChange = func() {
 		g.pollNow() // reports contain resolved addresses
 		g.requestReview()
 	}
@@ -85,7 +86,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 			// If a replica replies at the master's address, the address may now belong to another
 			// node.
 			if status := result.status; status == statusTimeout || status == statusConnFailed || status == statusRoleUnknown || status == statusReplica && addr == g.trackers[name].View().Master {
-				resolver.refresh(addr)
+				resolver.Refresh(addr)
 			}
 			return result
 		}
@@ -132,7 +133,7 @@ func (g *Group) ReplicaSelector(l config.Listener) *ReplicaSelector {
 
 // AddListenAddress records an address that this process listens on. The address is never dialled,
 // even if a Sentinel announces it as a node.
-func (g *Group) AddListenAddress(address string) { g.resolver.addListenAddr(address) }
+func (g *Group) AddListenAddress(address string) { g.resolver.AddListenAddr(address) }
 
 // pollNow requests a poll of every Sentinel. It does not block.
 func (g *Group) pollNow() {
@@ -161,8 +162,8 @@ func (g *Group) sendPeerUpdate(ctx context.Context, update peerUpdate) {
 // Run monitors the Sentinels until ctx is done. It returns after all its goroutines have exited,
 // which takes at most sentinel.timeout.
 func (g *Group) Run(ctx context.Context) {
-	g.resolver.lookupCtx = ctx
-	defer g.resolver.close()
+	g.resolver.LookupCtx = ctx
+	defer g.resolver.Close()
 	var running sync.WaitGroup
 	defer running.Wait()
 	for _, t := range g.trackers {
@@ -186,7 +187,7 @@ func (g *Group) Run(ctx context.Context) {
 	for {
 		var retry <-chan time.Time
 		if r.refreshNames() {
-			retry = time.After(fastRetryInterval / 2)
+			retry = time.After(resolve.FastRetryInterval / 2)
 		}
 		r.publish()
 		select {

@@ -11,7 +11,6 @@ import (
 	"sync"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -76,7 +75,7 @@ func (n *mockNetwork) lookup(_ context.Context, host string) ([]netip.Addr, erro
 	if n.lookups[host]++; n.hosts[host] == "" {
 		return nil, errors.New("no such host")
 	}
-	return parseAddrs(n.hosts[host]), nil
+	return []netip.Addr{netip.MustParseAddr(n.hosts[host])}, nil
 }
 
 func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -106,21 +105,10 @@ func (n *mockNetwork) dial(ctx context.Context, _, addr string) (net.Conn, error
 // trigger another lookup.
 func (n *mockNetwork) startGroup(t *testing.T, conf config.Sentinel, fo config.Failover, nodes config.ClientTLS) *testGroup {
 	g := newGroup(conf, fo, map[string]config.Login{"mymaster": {}}, nodes, zerolog.New(zerolog.NewTestWriter(t)), n.dial)
-	g.resolver.lookup = n.lookup
+	g.resolver.Lookup, g.resolver.TTL = n.lookup, time.Hour
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(ctx) })
-	running.Go(func() {
-		for sleep(ctx, dnsCacheTTL/10, nil) {
-			g.resolver.mu.Lock()
-			for _, known := range g.resolver.hosts {
-				if time.Since(known.finishedAt) > dnsCacheTTL/5 {
-					known.finishedAt = time.Now().Add(-dnsCacheTTL / 5)
-				}
-			}
-			g.resolver.mu.Unlock()
-		}
-	})
 	t.Cleanup(func() {
 		cancel()
 		running.Wait()
@@ -235,34 +223,6 @@ func TestMovedNodeIsFoundByItsName(t *testing.T) {
 				sentinel.SwitchMaster("mymaster", withHost("replica.test", replica), 2)
 			}
 			f.await("at the new address", func(v *View) bool { return v.Master == withHost("127.0.0.6", replica) })
-		})
-	}
-}
-
-// However often an address fails, its name is looked up at a bounded rate, and callers do not wait
-// for the retries.
-func TestDNSRetriesAreRateLimited(t *testing.T) {
-	for _, ip := range []string{"10.0.0.1", ""} {
-		synctest.Test(t, func(t *testing.T) {
-			n := newMockNetwork()
-			n.moveHost("db", ip)
-			resolver := newAddrResolver(nil, n.lookup)
-			count := func(d time.Duration) int {
-				clear(n.lookups)
-				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // synctest's fake clock
-					_, _ = resolver.resolveMaster(t.Context(), "db", "1")
-					resolver.refresh("10.0.0.1:1")
-					synctest.Wait()
-				}
-				return n.lookups["db"]
-			}
-			if got := count(time.Second); got != 10 {
-				t.Errorf("%q: %d lookups in the first second, want 10", ip, got)
-			}
-			count(fastRetryPeriod)
-			if got := count(time.Second); got != 2 {
-				t.Errorf("%q: %d lookups per second after fastRetryPeriod, want 2", ip, got)
-			}
 		})
 	}
 }

@@ -22,7 +22,7 @@ func (w *watcher) resolvedAddr() string {
 	if poll.connected && poll.remote.IsValid() {
 		return poll.remote.String()
 	}
-	all := w.group.resolver.dialTargets(w.addr)
+	all := w.group.resolver.DialTargets(w.addr)
 	if poll.certMismatch || len(all) == 0 || len(all) > 1 && all[0].Addr().Is4() == all[1].Addr().Is4() {
 		return w.addr // after a certMismatch, the certificate may still be valid for the announced address
 	}
@@ -34,8 +34,8 @@ func (w *watcher) resolvedAddr() string {
 // counts toward the size of a majority.
 func (g *Group) watchAddress(host, port, resolved string) string {
 	if resolved == "" {
-		host, port, err := g.resolver.applyAddressMap(host, port)
-		if err != nil || g.resolver.dialTargets(net.JoinHostPort(host, port)) != nil { // malformed, or holdfast's own listener
+		host, port, err := g.resolver.ApplyAddressMap(host, port)
+		if err != nil || g.resolver.DialTargets(net.JoinHostPort(host, port)) != nil { // malformed, or holdfast's own listener
 			return ""
 		}
 		return net.JoinHostPort(host, port)

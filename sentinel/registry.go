@@ -112,11 +112,11 @@ func (r *registry) publish() {
 func (r *registry) refreshNames() (failing bool) {
 	for _, e := range r.entries {
 		oldTargets, poll := e.targets, e.watcher.pollState.Load()
-		e.targets = r.g.resolver.dialTargets(e.addr)
+		e.targets = r.g.resolver.DialTargets(e.addr)
 		if e.watcher.isResponsive() || !poll.connected && !e.watcher.lastPollFailed() {
 			continue
 		}
-		failing = r.g.resolver.refresh(e.addr) || failing
+		failing = r.g.resolver.Refresh(e.addr) || failing
 		// A name may resolve differently each time, so give a new connection time to succeed.
 		if _, err := netip.ParseAddrPort(e.addr); err == nil || time.Since(e.redialledAt) < 2*time.Duration(r.g.conf.Timeout) {
 			continue
@@ -185,8 +185,8 @@ func (r *registry) find(peer member) *registryEntry {
 	if e := r.entries[peer.addr]; e != nil {
 		if e.id = cmp.Or(e.id, peer.id); e.id != peer.id && e.id != e.addr {
 			// Another Sentinel may have taken over the address that the peer's name resolved to.
-			r.g.resolver.refresh(e.addr)
-			r.g.resolver.refresh(peer.announced)
+			r.g.resolver.Refresh(e.addr)
+			r.g.resolver.Refresh(peer.announced)
 		}
 		return e
 	}

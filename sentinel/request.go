@@ -147,7 +147,7 @@ func (r *requester) probeNodes(ctx context.Context, f failure) map[string]probeR
 	wg.Wait()
 	nodes := make(map[string]probeResult)
 	for _, result := range results {
-		result.Master = r.g.resolver.resolveCachedAddr(result.Master)
+		result.Master = r.g.resolver.CachedAddr(result.Master)
 		nodes[result.addr] = result
 	}
 	return nodes

@@ -28,7 +28,7 @@ func (s *scenario) buildEvent(id string, words []string) event {
 			payload = "mymaster " + s.hostAndPort(s.m.addr) + " " + to
 		}
 	}
-	e := parseEvent(words[0], payload, s.resolver.resolveCached)
+	e := parseEvent(words[0], payload, s.resolver.Cached)
 	e.via, e.id, e.receivedAt = id, id, s.now
 	return e
 }
@@ -47,7 +47,7 @@ func (s *scenario) parseReport(words []string) report {
 	if len(host) == 1 {
 		host, _, _ = net.SplitHostPort(s.nodeAddr(host))
 	}
-	addr, err := s.resolver.resolveMaster(context.Background(), host, "6379")
+	addr, err := s.resolver.Master(context.Background(), host, "6379")
 	if err != nil {
 		s.t.Fatal(err)
 	}

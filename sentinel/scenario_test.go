@@ -15,6 +15,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/suite"
 	"holdfast/internal/testkit/transcript"
+	"holdfast/sentinel/internal/resolve"
 )
 
 // TestScenarios runs testdata/*.txt. Each file scripts what Sentinels and nodes report to one state
@@ -64,7 +65,7 @@ type scenario struct {
 	sentinels      []*fakeSentinel
 	nodes          map[string]probeResult // scripted reply, by address; statusUnprobed if there is none yet
 	hosts          map[string]netip.Addr
-	resolver       *addrResolver
+	resolver       *resolve.Resolver
 	probing        *probeResult    // the probe in flight
 	demoting       *demotionResult // the demotion in progress
 	demotionDoneAt time.Time
@@ -93,7 +94,7 @@ func newScenario(t *testing.T) *scenario {
 		},
 		nodes: make(map[string]probeResult), hosts: make(map[string]netip.Addr), logged: make(map[string]bool),
 	}
-	s.resolver = newAddrResolver(nil, func(_ context.Context, host string) ([]netip.Addr, error) {
+	s.resolver = resolve.New(nil, func(_ context.Context, host string) ([]netip.Addr, error) {
 		return []netip.Addr{s.hosts[host]}, nil
 	})
 	return s
@@ -104,7 +105,7 @@ func (s *scenario) nodeAddr(word string) string {
 	if len(word) == 1 {
 		return fmt.Sprintf("10.0.0.%d:6379", word[0]-'A'+1)
 	}
-	return s.resolver.resolveCached(word, "6379")
+	return s.resolver.Cached(word, "6379")
 }
 
 // abbreviate replaces node addresses in text with their letters.
@@ -151,7 +152,7 @@ func (s *scenario) runCommand(words []string) {
 		s.setOption(words[1:])
 	case words[0] == "host":
 		s.hosts[words[1]] = netip.MustParseAddrPort(s.nodeAddr(words[2])).Addr()
-		if _, err := s.resolver.resolveMaster(context.Background(), words[1], "6379"); err != nil {
+		if _, err := s.resolver.Master(context.Background(), words[1], "6379"); err != nil {
 			s.t.Fatal(err)
 		}
 	case words[0] == "watch":

@@ -131,7 +131,7 @@ func (w *watcher) receivesEvents() bool {
 // dispatchEvent sends an event to the tracker of its master, or to all trackers if it names no
 // master.
 func (w *watcher) dispatchEvent(ctx context.Context, id, channel, payload string) {
-	e := parseEvent(channel, payload, w.group.resolver.resolveCached)
+	e := parseEvent(channel, payload, w.group.resolver.Cached)
 	e.via, e.id, e.receivedAt = w.addr, id, time.Now()
 	last := *w.subscription.Load()
 	last.subscribed, last.id, last.err = true, id, ""

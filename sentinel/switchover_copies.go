@@ -42,7 +42,7 @@ func (s *switchover) reportCopies() {
 // countFollowers returns how many nodes have loaded the data of master and replicate directly from it.
 func (s *switchover) countFollowers(ctx context.Context, master string, nodes []probeResult) (n int) {
 	for _, node := range nodes {
-		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.LinkUp && s.g.resolver.resolveCachedAddr(now.Master) == master {
+		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.LinkUp && s.g.resolver.CachedAddr(now.Master) == master {
 			n++
 		}
 	}

@@ -201,7 +201,7 @@ func (s *switchover) queryAnnouncement() (announced string) {
 		if err != nil || len(addr) != 2 {
 			continue
 		}
-		if resolved := s.g.resolver.resolveCached(addr[0], addr[1]); s.isListedReplica(resolved) {
+		if resolved := s.g.resolver.Cached(addr[0], addr[1]); s.isListedReplica(resolved) {
 			announced = net.JoinHostPort(addr[0], addr[1])
 		} else if resolved == s.oldView.Master {
 			votesForOld++

@@ -33,7 +33,7 @@ func (s *switchover) checkTarget() error {
 	var eligible []string
 	for _, r := range s.candidates {
 		eligible = append(eligible, r.addr)
-		if matchesAddr(r.addr, s.To) || slices.ContainsFunc(s.g.resolver.aliases(r.addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
+		if matchesAddr(r.addr, s.To) || slices.ContainsFunc(s.g.resolver.Aliases(r.addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
 			if s.target != "" {
 				return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, s.target, r.addr)
 			}

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/sentinel/internal/resolve"
 )
 
 const (
@@ -291,7 +292,7 @@ func TestFailoverEventFencesImmediately(t *testing.T) {
 		polls := tr.polls.Load()
 		tr.setProbeFunc(hangingProbe)
 		<-time.After(1100 * time.Millisecond) // a probe is now in flight
-		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", newAddrResolver(nil, nil).resolveCached)
+		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", resolve.New(nil, nil).Cached)
 		e.via, e.id, e.receivedAt = "s2", "s2", time.Now()
 		tr.sendEvent(t.Context(), e)
 		synctest.Wait()

@@ -21,6 +21,7 @@ import (
 	"holdfast/internal/nodeinfo"
 	"holdfast/loglimit"
 	"holdfast/node"
+	"holdfast/sentinel/internal/resolve"
 )
 
 // overdueDivisor divides the timeout to give the time after which a Sentinel's reply is overdue. A
@@ -362,23 +363,23 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 	r.parseMaster(m.master)
 	r.announced = net.JoinHostPort(addr[0], addr[1])
 	var resolveErr error
-	if r.addr, resolveErr = w.group.resolver.resolveMaster(ctx, addr[0], addr[1]); resolveErr != nil {
-		r.resolveError, r.isOwnListener = resolveErr.Error(), errors.Is(resolveErr, errOwnListener)
+	if r.addr, resolveErr = w.group.resolver.Master(ctx, addr[0], addr[1]); resolveErr != nil {
+		r.resolveError, r.isOwnListener = resolveErr.Error(), errors.Is(resolveErr, resolve.ErrOwnListener)
 	}
-	lookupCtx, cancel := context.WithTimeout(ctx, dnsRefreshWait) // shared by all names; late results appear in the next report
+	lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next report
 	defer cancel()
-	resolve := func(host, port string) string {
-		to, err := w.group.resolver.resolveOther(lookupCtx, host, port)
+	toAddr := func(host, port string) string {
+		to, err := w.group.resolver.Other(lookupCtx, host, port)
 		resolveErr = cmp.Or(resolveErr, err)
 		return to
 	}
-	r.parseReplicas(m.replicas, resolve)
+	r.parseReplicas(m.replicas, toAddr)
 	for _, replica := range r.replicas {
 		if replica.isDown() || nodeinfo.ParseFlags(replica.Flags).Disconnected {
-			w.group.resolver.refresh(replica.Address)
+			w.group.resolver.Refresh(replica.Address)
 		}
 	}
-	r.parsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, resolve(host, port)) })
+	r.parsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, toAddr(host, port)) })
 	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr, m.replicasErr)
 }
 

@@ -240,14 +240,14 @@ func TestHangingDNSLookupsDoNotDelayMaster(t *testing.T) {
 	conf, fo := fastConfig(s, 1)
 	f := testGroup{T: t, group: New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.Nop())}
 	dnsReady := make(chan struct{})
-	f.group.resolver.lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
+	f.group.resolver.Lookup = func(ctx context.Context, name string) ([]netip.Addr, error) {
 		if name != "master.example" {
 			<-ctx.Done()
 			return nil, ctx.Err()
 		}
 		select {
 		case <-dnsReady:
-			return parseAddrs(host), nil
+			return []netip.Addr{netip.MustParseAddr(host)}, nil
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}

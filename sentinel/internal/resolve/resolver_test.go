@@ -1,4 +1,4 @@
-package sentinel
+package resolve
 
 import (
 	"context"
@@ -29,7 +29,7 @@ func TestResolverMapsAndNormalizesAddresses(t *testing.T) {
 		"mapped": parseAddrs("::ffff:10.0.0.7"),
 		"none":   nil,
 	}
-	resolver := newAddrResolver(map[string]string{
+	resolver := New(map[string]string{
 		"172.17.0.2:6379": "203.0.113.5:16379",
 		"172.17.0.3":      "203.0.113.6",
 		"inner":           "db-1",
@@ -58,7 +58,7 @@ func TestResolverMapsAndNormalizesAddresses(t *testing.T) {
 		{"10.0.0.1", "65536", "", `"10.0.0.1:65536" is not a valid address`},
 		{"10.0.0.1", "x", "", `"10.0.0.1:x" is not a valid address`},
 	} {
-		got, err := resolver.resolveMaster(t.Context(), c.host, c.port)
+		got, err := resolver.Master(t.Context(), c.host, c.port)
 		wantErr := ""
 		if err != nil {
 			wantErr = err.Error()
@@ -66,7 +66,7 @@ func TestResolverMapsAndNormalizesAddresses(t *testing.T) {
 		if got != c.want || wantErr != c.wantErr {
 			t.Errorf("resolveMaster(%s, %s) = %q, %q, want %q, %q", c.host, c.port, got, wantErr, c.want, c.wantErr)
 		}
-		if cached := resolver.resolveCached(c.host, c.port); cached != c.want {
+		if cached := resolver.Cached(c.host, c.port); cached != c.want {
 			t.Errorf("resolveCached(%s, %s) = %q, want the same as resolveMaster", c.host, c.port, cached)
 		}
 	}
@@ -77,7 +77,7 @@ func TestResolverMapsAndNormalizesAddresses(t *testing.T) {
 func TestResolverCachesAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		answer, lookups := parseAddrs("10.0.0.1"), 0
-		resolver := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) {
+		resolver := New(nil, func(context.Context, string) ([]netip.Addr, error) {
 			lookups++
 			if answer == nil {
 				return nil, errors.New("no answer")
@@ -87,7 +87,7 @@ func TestResolverCachesAddresses(t *testing.T) {
 		step := func(wait time.Duration, want string, wantLookups int) {
 			t.Helper()
 			<-time.After(wait) // synctest's fake clock
-			got, err := resolver.resolveMaster(t.Context(), "db", "1")
+			got, err := resolver.Master(t.Context(), "db", "1")
 			if got != want || err != nil || lookups != wantLookups {
 				t.Errorf("resolveMaster = %q, %v after %d lookups, want %q after %d", got, err, lookups, want, wantLookups)
 			}
@@ -107,7 +107,7 @@ func TestResolverCachesAddresses(t *testing.T) {
 func TestResolverToleratesSlowDNS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		delay := time.Duration(0)
-		resolver := newAddrResolver(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
+		resolver := New(nil, func(ctx context.Context, host string) ([]netip.Addr, error) {
 			select {
 			case <-time.After(delay):
 				return parseAddrs("10.0.0.1"), nil
@@ -120,7 +120,7 @@ func TestResolverToleratesSlowDNS(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			start := time.Now()
-			got, err := resolver.resolveMaster(ctx, host, "1")
+			got, err := resolver.Master(ctx, host, "1")
 			if got != want || (err == nil) != (wantErr == "") || err != nil && err.Error() != wantErr {
 				t.Errorf("resolveMaster(%s) = %q, %v, want %q, %q", host, got, err, want, wantErr)
 			}
@@ -140,7 +140,7 @@ func TestResolverToleratesSlowDNS(t *testing.T) {
 		step("mute", "", "resolving mute: no DNS reply yet", time.Second)
 		<-time.After(lookupTimeout) // synctest's fake clock
 		step("mute", "", "resolving mute: i/o timeout", 0)
-		step("known", "10.0.0.1:1", "", dnsRefreshWait)
+		step("known", "10.0.0.1:1", "", RefreshWait)
 		step("known", "10.0.0.1:1", "", 0)
 		<-time.After(lookupTimeout)
 		resolver.lookups.Wait()
@@ -149,16 +149,16 @@ func TestResolverToleratesSlowDNS(t *testing.T) {
 
 func TestResolverCacheIsBounded(t *testing.T) {
 	suite.Slow(t)
-	resolver := newAddrResolver(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
-	if _, err := resolver.resolveMaster(t.Context(), "master", "1"); err != nil {
+	resolver := New(nil, func(context.Context, string) ([]netip.Addr, error) { return parseAddrs("10.0.0.1"), nil })
+	if _, err := resolver.Master(t.Context(), "master", "1"); err != nil {
 		t.Fatal(err)
 	}
 	for i := range 3 * maxHosts {
-		if _, err := resolver.resolveOther(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
+		if _, err := resolver.Other(t.Context(), "h"+strconv.Itoa(i), "1"); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if resolver.resolveCached("master", "1") == "" {
+	if resolver.Cached("master", "1") == "" {
 		t.Error("the master's name was evicted from the cache")
 	}
 	if len(resolver.hosts) > maxHosts {
@@ -169,9 +169,9 @@ func TestResolverCacheIsBounded(t *testing.T) {
 // If a Sentinel announces one of holdfast's own listeners, dialling it would make holdfast wait for
 // its own reply.
 func TestOwnListenersAreNotDialled(t *testing.T) {
-	resolver := newAddrResolver(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
-	resolver.addListenAddr("0.0.0.0:6379")
-	resolver.addListenAddr("127.0.0.2:6380")
+	resolver := New(map[string]string{"10.99.0.1:7000": "127.0.0.1:6379"}, nil)
+	resolver.AddListenAddr("0.0.0.0:6379")
+	resolver.AddListenAddr("127.0.0.2:6380")
 	for _, c := range []struct {
 		host, port string
 		own        bool
@@ -179,9 +179,41 @@ func TestOwnListenersAreNotDialled(t *testing.T) {
 		{"127.0.0.1", "6379", true}, {"::1", "6379", true}, {"10.99.0.1", "7000", true}, {"127.0.0.2", "6380", true},
 		{"10.99.0.1", "6379", false}, {"127.0.0.1", "6380", false}, {"127.0.0.1", "6381", false},
 	} {
-		addr, err := resolver.resolveMaster(t.Context(), c.host, c.port)
-		if errors.Is(err, errOwnListener) != c.own || (addr == "") != c.own || (resolver.resolveCached(c.host, c.port) == "") != c.own {
-			t.Errorf("%s:%s: resolveMaster = %q, %v; resolveCached = %q", c.host, c.port, addr, err, resolver.resolveCached(c.host, c.port))
+		addr, err := resolver.Master(t.Context(), c.host, c.port)
+		if errors.Is(err, ErrOwnListener) != c.own || (addr == "") != c.own || (resolver.Cached(c.host, c.port) == "") != c.own {
+			t.Errorf("%s:%s: resolveMaster = %q, %v; resolveCached = %q", c.host, c.port, addr, err, resolver.Cached(c.host, c.port))
 		}
+	}
+}
+
+// However often an address fails, its name is looked up at a bounded rate, and callers do not wait
+// for the retries.
+func TestDNSRetriesAreRateLimited(t *testing.T) {
+	for _, ip := range []string{"10.0.0.1", ""} {
+		synctest.Test(t, func(t *testing.T) {
+			lookups := 0
+			resolver := New(nil, func(context.Context, string) ([]netip.Addr, error) {
+				if lookups++; ip == "" {
+					return nil, errors.New("no such host")
+				}
+				return parseAddrs(ip), nil
+			})
+			count := func(d time.Duration) int {
+				lookups = 0
+				for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) { // synctest's fake clock
+					_, _ = resolver.Master(t.Context(), "db", "1")
+					resolver.Refresh("10.0.0.1:1")
+					synctest.Wait()
+				}
+				return lookups
+			}
+			if got := count(time.Second); got != 10 {
+				t.Errorf("%q: %d lookups in the first second, want 10", ip, got)
+			}
+			count(fastRetryPeriod)
+			if got := count(time.Second); got != 2 {
+				t.Errorf("%q: %d lookups per second after fastRetryPeriod, want 2", ip, got)
+			}
+		})
 	}
 }

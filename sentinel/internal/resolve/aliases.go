@@ -1,4 +1,4 @@
-package sentinel
+package resolve
 
 import (
 	"cmp"
@@ -22,8 +22,8 @@ func (e endpoint) String() string { return net.JoinHostPort(e.host, e.port) }
 const maxAnnounced = 2 * maxHosts
 
 // recordAnnounced records an announced endpoint, unless it can be dialled without translation.
-func (r *addrResolver) recordAnnounced(host, port string) {
-	to, toPort, err := r.applyAddressMap(host, port)
+func (r *Resolver) recordAnnounced(host, port string) {
+	to, toPort, err := r.ApplyAddressMap(host, port)
 	if err != nil {
 		return
 	}
@@ -39,9 +39,9 @@ func (r *addrResolver) recordAnnounced(host, port string) {
 	}
 }
 
-// aliases returns the known host:port forms of the server at addr: as announced, after the address
+// Aliases returns the known host:port forms of the server at addr: as announced, after the address
 // map, and resolved. The latest announcement comes first. It never waits for DNS.
-func (r *addrResolver) aliases(addr string) (all []string) {
+func (r *Resolver) Aliases(addr string) (all []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var found []endpoint
@@ -60,8 +60,8 @@ func (r *addrResolver) aliases(addr string) (all []string) {
 
 // translate returns a recorded endpoint after the address map, and after DNS resolution. resolved
 // is "" if the name is not cached. The caller holds r.mu.
-func (r *addrResolver) translate(e endpoint) (mapped, resolved string) {
-	host, port, _ := r.applyAddressMap(e.host, e.port) // validated by recordAnnounced
+func (r *Resolver) translate(e endpoint) (mapped, resolved string) {
+	host, port, _ := r.ApplyAddressMap(e.host, e.port) // validated by recordAnnounced
 	if addrs := r.cachedAddrs(host); addrs != nil {
 		resolved = net.JoinHostPort(preferredAddr(addrs).String(), port)
 	}
@@ -70,7 +70,7 @@ func (r *addrResolver) translate(e endpoint) (mapped, resolved string) {
 
 // cachedAddrs returns the cached addresses of host, which may be an IP literal. The caller holds
 // r.mu.
-func (r *addrResolver) cachedAddrs(host string) []netip.Addr {
+func (r *Resolver) cachedAddrs(host string) []netip.Addr {
 	if entry := r.hosts[host]; entry != nil {
 		return entry.addrs
 	}
@@ -80,9 +80,9 @@ func (r *addrResolver) cachedAddrs(host string) []netip.Addr {
 	return nil
 }
 
-// dialTargets returns the cached addresses for a host:port, in the order that preferredAddr uses.
+// DialTargets returns the cached addresses for a host:port, in the order that preferredAddr uses.
 // It does not apply the address map.
-func (r *addrResolver) dialTargets(addr string) (all []netip.AddrPort) {
+func (r *Resolver) DialTargets(addr string) (all []netip.AddrPort) {
 	host, port, _ := net.SplitHostPort(addr)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -1,4 +1,5 @@
-package sentinel
+// Package resolve translates the hosts that Sentinels and nodes announce into addresses to dial.
+package resolve
 
 import (
 	"cmp"
@@ -18,13 +19,13 @@ import (
 // DNS timing. It is independent of the probe timeout, because a resolver that loses a packet takes
 // five seconds to reply.
 const (
-	dnsCacheTTL    = 5 * time.Second        // how long a result is used without a new lookup
-	dnsRefreshWait = 100 * time.Millisecond // how long to wait for a refresh when a cached result exists
-	lookupTimeout  = 10 * time.Second
+	dnsCacheTTL   = 5 * time.Second        // how long a result is used without a new lookup
+	RefreshWait   = 100 * time.Millisecond // how long to wait for a refresh when a cached result exists
+	lookupTimeout = 10 * time.Second
 
 	// A name is looked up more often while it does not resolve or its address does not respond. A
 	// Sentinel that restarts at another address can promote a replica 0.2 s after it starts.
-	fastRetryInterval = 100 * time.Millisecond // during fastRetryPeriod
+	FastRetryInterval = 100 * time.Millisecond // during fastRetryPeriod
 	slowRetryInterval = 500 * time.Millisecond // after fastRetryPeriod
 	fastRetryPeriod   = time.Minute
 
@@ -32,17 +33,18 @@ const (
 	maxLookups = 32   // concurrent lookups; masters and Sentinels are exempt
 )
 
-// addrResolver translates announced hosts into addresses to dial, first through the configured
+// Resolver translates announced hosts into addresses to dial, first through the configured
 // address map and then through DNS. One Sentinel may announce a host name where another announces
 // an IP address, and one event can contain both, so only resolved addresses can be compared. It is
-// safe for concurrent use.
-type addrResolver struct {
+// safe for concurrent use once its exported fields are set.
+type Resolver struct {
 	addressMap map[string]string // announced host or host:port -> the one to dial
-	lookup     func(ctx context.Context, host string) ([]netip.Addr, error)
+	Lookup     func(ctx context.Context, host string) ([]netip.Addr, error)
 
-	onChange func() // called when the addresses of a name change; must not block
+	TTL      time.Duration // of a cached result
+	OnChange func()        // called when the addresses of a name change; must not block
 
-	lookupCtx context.Context // parent context of all lookups
+	LookupCtx context.Context // parent context of all lookups
 	lookups   sync.WaitGroup
 
 	mu            sync.Mutex            // guards the fields below and every hostEntry
@@ -69,59 +71,61 @@ type hostEntry struct {
 	failedAt     time.Time // when a retry was last requested
 }
 
-func newAddrResolver(addressMap map[string]string, lookup func(context.Context, string) ([]netip.Addr, error)) *addrResolver {
-	return &addrResolver{
-		addressMap: addressMap, lookup: lookup, onChange: func() {}, lookupCtx: context.Background(),
+// New returns a resolver that looks up names with lookup.
+func New(addressMap map[string]string, lookup func(context.Context, string) ([]netip.Addr, error)) *Resolver {
+	return &Resolver{
+		addressMap: addressMap, Lookup: lookup, TTL: dnsCacheTTL, OnChange: func() {}, LookupCtx: context.Background(),
 		hosts: make(map[string]*hostEntry), listenAddrs: make(map[netip.AddrPort]bool), announced: make(map[endpoint]time.Time),
 	}
 }
 
-// close prevents new lookups and waits for the running ones.
-func (r *addrResolver) close() {
+// Close prevents new lookups and waits for the running ones.
+func (r *Resolver) Close() {
 	r.mu.Lock()
 	r.closed = true
 	r.mu.Unlock()
 	r.lookups.Wait()
 }
 
-func systemLookup(ctx context.Context, host string) ([]netip.Addr, error) {
+// SystemLookup asks the resolver of the operating system.
+func SystemLookup(ctx context.Context, host string) ([]netip.Addr, error) {
 	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 }
 
-// resolveMaster returns the address to dial for a master's announced host and port. If the name has
+// Master returns the address to dial for a master's announced host and port. If the name has
 // never been resolved, it waits for the lookup until ctx is done; the lookup then continues in the
 // background. A name that has been resolved stays usable even if later lookups fail.
-func (r *addrResolver) resolveMaster(ctx context.Context, host, port string) (string, error) {
+func (r *Resolver) Master(ctx context.Context, host, port string) (string, error) {
 	return r.resolve(ctx, host, port, true)
 }
 
-// resolveOther is like resolveMaster for all other servers. Its lookups never delay those of a
+// Other is like Master for all other servers. Its lookups never delay those of a
 // master.
-func (r *addrResolver) resolveOther(ctx context.Context, host, port string) (string, error) {
+func (r *Resolver) Other(ctx context.Context, host, port string) (string, error) {
 	return r.resolve(ctx, host, port, false)
 }
 
-func (r *addrResolver) resolve(ctx context.Context, host, port string, priority bool) (string, error) {
+func (r *Resolver) resolve(ctx context.Context, host, port string, priority bool) (string, error) {
 	r.recordAnnounced(host, port)
-	host, port, err := r.applyAddressMap(host, port)
+	host, port, err := r.ApplyAddressMap(host, port)
 	if err != nil {
 		return "", err
 	}
-	addrs, err := r.lookupHost(ctx, host, priority)
+	addrs, err := r.LookupHost(ctx, host, priority)
 	if err != nil {
 		return "", err
 	}
 	if ip := preferredAddr(addrs); !r.isListenAddr(ip, port) {
 		return net.JoinHostPort(ip.String(), port), nil
 	}
-	return "", fmt.Errorf("%w: %s", errOwnListener, net.JoinHostPort(host, port))
+	return "", fmt.Errorf("%w: %s", ErrOwnListener, net.JoinHostPort(host, port))
 }
 
-// errOwnListener keeps holdfast from dialling itself and waiting for its own reply.
-var errOwnListener = errors.New("the Sentinel reports one of holdfast's own listeners as a server")
+// ErrOwnListener keeps holdfast from dialling itself and waiting for its own reply.
+var ErrOwnListener = errors.New("the Sentinel reports one of holdfast's own listeners as a server")
 
-// addListenAddr records an address that this process listens on.
-func (r *addrResolver) addListenAddr(address string) {
+// AddListenAddr records an address that this process listens on.
+func (r *Resolver) AddListenAddr(address string) {
 	if addr, err := netip.ParseAddrPort(address); err == nil {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -130,7 +134,7 @@ func (r *addrResolver) addListenAddr(address string) {
 }
 
 // isListenAddr reports whether this process listens on ip and port.
-func (r *addrResolver) isListenAddr(ip netip.Addr, port string) bool {
+func (r *Resolver) isListenAddr(ip netip.Addr, port string) bool {
 	n, _ := strconv.ParseUint(port, 10, 16)
 	r.mu.Lock()
 	exact := r.listenAddrs[netip.AddrPortFrom(ip, uint16(n))]
@@ -148,8 +152,8 @@ func isLocalIP(ip netip.Addr) bool {
 	})
 }
 
-// lookupHost returns all addresses of host, which may be an IP literal.
-func (r *addrResolver) lookupHost(ctx context.Context, host string, priority bool) ([]netip.Addr, error) {
+// LookupHost returns all addresses of host, which may be an IP literal.
+func (r *Resolver) LookupHost(ctx context.Context, host string, priority bool) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
 	}
@@ -158,14 +162,14 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 	entry := r.entryFor(host)
 	entry.usedAt, entry.priority = time.Now(), entry.priority || priority
 	switch {
-	case time.Since(entry.finishedAt) >= dnsCacheTTL:
+	case time.Since(entry.finishedAt) >= r.TTL:
 		r.startLookup(host, entry, false)
 	case entry.addrs == nil:
 		r.retryLookup(host, entry)
 	}
 	if done := entry.done; done != nil && !entry.retrying {
 		if entry.addrs != nil {
-			waitCtx, cancel := context.WithDeadline(ctx, entry.startedAt.Add(dnsRefreshWait))
+			waitCtx, cancel := context.WithDeadline(ctx, entry.startedAt.Add(RefreshWait))
 			defer cancel()
 			ctx = waitCtx
 		}
@@ -185,11 +189,11 @@ func (r *addrResolver) lookupHost(ctx context.Context, host string, priority boo
 	return nil, fmt.Errorf("resolving %s: no DNS reply yet", host)
 }
 
-// refresh starts new lookups of the names that resolve to addr. Call it when addr refuses
+// Refresh starts new lookups of the names that resolve to addr. Call it when addr refuses
 // connections or times out. It does not block and may be called at any rate. It reports whether any
 // name resolves to addr.
-func (r *addrResolver) refresh(addr string) (found bool) {
-	all := append(r.aliases(addr), addr)
+func (r *Resolver) Refresh(addr string) (found bool) {
+	all := append(r.Aliases(addr), addr)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, alias := range all {
@@ -202,13 +206,13 @@ func (r *addrResolver) refresh(addr string) (found bool) {
 }
 
 // retryLookup starts a lookup before the cached result expires, unless that result is very recent.
-func (r *addrResolver) retryLookup(host string, entry *hostEntry) {
+func (r *Resolver) retryLookup(host string, entry *hostEntry) {
 	now := time.Now()
 	if now.Sub(entry.failedAt) > dnsCacheTTL {
 		entry.failingSince = now
 	}
 	entry.failedAt = now
-	interval := fastRetryInterval
+	interval := FastRetryInterval
 	if now.Sub(entry.failingSince) > fastRetryPeriod {
 		interval = slowRetryInterval
 	}
@@ -219,7 +223,7 @@ func (r *addrResolver) retryLookup(host string, entry *hostEntry) {
 
 // startLookup starts a lookup in a new goroutine, unless one is running for this host or maxLookups
 // is reached.
-func (r *addrResolver) startLookup(host string, entry *hostEntry, retrying bool) {
+func (r *Resolver) startLookup(host string, entry *hostEntry, retrying bool) {
 	if entry.done != nil || r.closed || !entry.priority && r.activeLookups >= maxLookups {
 		return
 	}
@@ -227,14 +231,14 @@ func (r *addrResolver) startLookup(host string, entry *hostEntry, retrying bool)
 	entry.done, entry.startedAt, entry.retrying = done, time.Now(), retrying
 	r.activeLookups++
 	r.lookups.Go(func() {
-		ctx, cancel := context.WithTimeout(r.lookupCtx, lookupTimeout)
+		ctx, cancel := context.WithTimeout(r.LookupCtx, lookupTimeout)
 		defer cancel()
-		addrs, err := r.lookup(ctx, host)
+		addrs, err := r.Lookup(ctx, host)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		r.activeLookups--
 		if len(addrs) > 0 && !entry.finishedAt.IsZero() && !sameAddresses(addrs, entry.addrs) {
-			defer r.onChange()
+			defer r.OnChange()
 		}
 		if entry.done, entry.finishedAt, entry.err = nil, time.Now(), err; len(addrs) > 0 {
 			entry.addrs = addrs
@@ -263,7 +267,7 @@ func lookupErrorText(err error) string {
 
 // entryFor returns the cache entry for host, creating it if needed. If the cache is full, it evicts
 // the least recently used entry; entries of masters and Sentinels are evicted last.
-func (r *addrResolver) entryFor(host string) *hostEntry {
+func (r *Resolver) entryFor(host string) *hostEntry {
 	if entry := r.hosts[host]; entry != nil {
 		return entry
 	}
@@ -282,10 +286,10 @@ func (r *addrResolver) entryFor(host string) *hostEntry {
 	return entry
 }
 
-// resolveCached returns the address to dial if it is known without a lookup, or "". It never
+// Cached returns the address to dial if it is known without a lookup, or "". It never
 // blocks, so DNS cannot delay events.
-func (r *addrResolver) resolveCached(host, port string) string {
-	host, port, err := r.applyAddressMap(host, port)
+func (r *Resolver) Cached(host, port string) string {
+	host, port, err := r.ApplyAddressMap(host, port)
 	if err != nil {
 		return ""
 	}
@@ -303,14 +307,14 @@ func (r *addrResolver) resolveCached(host, port string) string {
 	return ""
 }
 
-// resolveCachedAddr is resolveCached for a host:port. It returns addr if that cannot be resolved.
-func (r *addrResolver) resolveCachedAddr(addr string) string {
+// CachedAddr is Cached for a host:port. It returns addr if that cannot be resolved.
+func (r *Resolver) CachedAddr(addr string) string {
 	host, port, _ := net.SplitHostPort(addr)
-	return cmp.Or(r.resolveCached(host, port), addr)
+	return cmp.Or(r.Cached(host, port), addr)
 }
 
-// applyAddressMap translates host and port through the address map and validates the result.
-func (r *addrResolver) applyAddressMap(host, port string) (string, string, error) {
+// ApplyAddressMap translates host and port through the address map and validates the result.
+func (r *Resolver) ApplyAddressMap(host, port string) (string, string, error) {
 	host = strings.Trim(host, "[]")
 	if to, ok := r.addressMap[net.JoinHostPort(host, port)]; ok {
 		if h, p, err := net.SplitHostPort(to); err == nil {
