@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"holdfast/config"
+	"holdfast/internal/localaddr"
+	"holdfast/internal/plural"
 	"holdfast/node"
 )
 
@@ -42,8 +44,8 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 	if err != nil {
 		return // reported as an unreachable node
 	}
-	machine := machineAddrs()
-	isLocal := sockets.addr.Addr().IsLoopback() || slices.Contains(machine, sockets.addr.Addr())
+	machine := localaddr.Read()
+	isLocal := localaddr.IsLocal(sockets.addr.Addr())
 	for _, ip := range virtual {
 		at := netip.AddrPortFrom(ip, sockets.addr.Port())
 		hasListener := slices.ContainsFunc(cfg.Listeners, func(listener config.Listener) bool {
@@ -53,7 +55,7 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 		var problem string
 		switch clients := strings.Count(sockets.clients, " laddr="+at.String()+" "); {
 		case clients > 0 && !hasListener:
-			problem = fmt.Sprintf("has %s on the virtual address %s, where holdfast does not listen, and they can reach a replica when the address moves; add a listener on %[2]s", countOf(clients, "client"), at)
+			problem = fmt.Sprintf("has %s on the virtual address %s, where holdfast does not listen, and they can reach a replica when the address moves; add a listener on %[2]s", plural.Count(clients, "client"), at)
 		case !isLocal || !sockets.answersAt(at, hasListener):
 			continue
 		case hasListener:
@@ -66,7 +68,7 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 		t := l.add("vip-bypassed", n.Master, n.Address, "Redis %s %s, and bind Redis to its machine's own addresses, also in redis.conf; change the machine that has the virtual address last", n.Address, problem)
 		// On the machine that has the address, the change would refuse the applications. In Redis 6.2,
 		// setting bind for the first time also ends protected mode.
-		hasAddress := slices.ContainsFunc(virtual, func(ip netip.Addr) bool { return slices.Contains(machine, ip) })
+		hasAddress := slices.ContainsFunc(virtual, machine.Assigned)
 		protected := n.AuthOptional && n.Settings["protected-mode"] == "yes"
 		if bind := sockets.bindWithout(virtual, machine); isLocal && !hasAddress && !protected && len(bind) > 0 && len(bind) <= maxBindAddrs {
 			suggestBind(t, cfg, n, bind)
@@ -146,15 +148,4 @@ func bindCovers(entry string, ip netip.Addr) bool {
 	}
 	addr, _ := netip.ParseAddr(entry)
 	return addr == ip
-}
-
-// machineAddrs returns the addresses of all interfaces, or none if they cannot be read.
-func machineAddrs() (addrs []netip.Addr) {
-	all, _ := net.InterfaceAddrs()
-	for _, a := range all {
-		if prefix, err := netip.ParsePrefix(a.String()); err == nil {
-			addrs = append(addrs, prefix.Addr())
-		}
-	}
-	return addrs
 }

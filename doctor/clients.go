@@ -1,6 +1,10 @@
 package doctor
 
-import "cmp"
+import (
+	"cmp"
+
+	"holdfast/internal/plural"
+)
 
 // checkProcess reports troubles of the holdfast process itself.
 func (s Snapshot) checkProcess(l *troubleList) {
@@ -31,15 +35,15 @@ func (s Snapshot) checkBounds(l *troubleList) {
 	for _, b := range s.Proxy.Bounds {
 		if b.Name == "clients" && b.Key == "LimitNOFILE" {
 			limitName = "the open file limit (LimitNOFILE=, ulimit -Hn)"
-			l.add("files-few", "", "", "%s allows only %s, fewer than limits.max_clients; raise that limit, or lower max_clients", limitName, countOf(b.Limit, "client"))
+			l.add("files-few", "", "", "%s allows only %s, fewer than limits.max_clients; raise that limit, or lower max_clients", limitName, plural.Count(b.Limit, "client"))
 		}
 	}
 	if s.TurnedAway > 0 {
-		l.add("clients-turned-away", "", "", "holdfast recently rejected %s because %s was reached; raise the limit, or look for applications that leak connections", countOf(s.TurnedAway, "client"), limitName).
+		l.add("clients-turned-away", "", "", "holdfast recently rejected %s because %s was reached; raise the limit, or look for applications that leak connections", plural.Count(s.TurnedAway, "client"), limitName).
 			withCommand("holdfast clients")
 	}
 	if s.LostLines > 0 {
-		l.add("log-dropped", "", "", "holdfast recently dropped %s because stderr was not read fast enough; check the program that reads it, or raise log.level", countOf(s.LostLines, "log line"))
+		l.add("log-dropped", "", "", "holdfast recently dropped %s because stderr was not read fast enough; check the program that reads it, or raise log.level", plural.Count(s.LostLines, "log line"))
 	}
 	for _, b := range s.Proxy.Bounds {
 		if b.Limit > 0 && 100*b.Used > boundWarnPercent*b.Limit {

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast/config"
+	"holdfast/internal/replicalimit"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -15,7 +16,7 @@ import (
 // copy: the version, the settings and the modules.
 func (s Snapshot) checkDifferences(l *troubleList, m sentinel.MasterStats) {
 	master := s.findNode(m.View.Master)
-	for _, r := range m.Replicas[:min(len(m.Replicas), maxCheckedReplicas)] {
+	for _, r := range replicalimit.First(m.Replicas) {
 		n := s.findNode(r.Address)
 		s.checkVersion(l, m.View.Name, n, master)
 		if r.Priority != 0 {

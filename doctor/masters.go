@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/plural"
+	"holdfast/internal/replicalimit"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -35,10 +37,10 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkUnlistedOldMaster(l, m)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
 		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",
-			traffic.Name, countOf(n, "write"))
+			traffic.Name, plural.Count(n, "write"))
 	}
 	if m.Losses > 0 {
-		l.add("data-lost", traffic.Name, m.View.Master, "master %s restarted with an older or empty data set (%s since holdfast started); restore a backup if you need the lost data", traffic.Name, countOf(m.Losses, "time"))
+		l.add("data-lost", traffic.Name, m.View.Master, "master %s restarted with an older or empty data set (%s since holdfast started); restore a backup if you need the lost data", traffic.Name, plural.Count(m.Losses, "time"))
 	}
 	for _, trouble := range m.Troubles {
 		l.add(ID(trouble.Kind), traffic.Name, trouble.About, "master %s: %s", traffic.Name, trouble.Text)
@@ -117,7 +119,7 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 	}
 	if traffic.Unexpected > 0 {
 		l.add("reply-unexpected", traffic.Name, m.View.Master, "master %s sent %s that no client was waiting for; this is a bug in holdfast or in the server, please report it",
-			traffic.Name, countOf(traffic.Unexpected, "reply"))
+			traffic.Name, plural.Count(traffic.Unexpected, "reply"))
 	}
 }
 
@@ -160,10 +162,6 @@ func ReplicaProblem(r sentinel.Replica) string {
 	return ""
 }
 
-// maxCheckedReplicas limits the replicas checked per master, because a Sentinel can report any
-// number.
-const maxCheckedReplicas = 100
-
 // failoverSettleTime is how long replicas and Sentinels may need to follow a new master. Sentinel
 // reconfigures the old master after ten seconds.
 const failoverSettleTime = 12 * time.Second
@@ -196,10 +194,10 @@ func (s Snapshot) isMasterUp(m sentinel.MasterStats) bool {
 // listedReplicas returns m.Replicas, which come from one Sentinel, and the replicas that are down
 // and that only other Sentinels still list.
 func (s Snapshot) listedReplicas(m sentinel.MasterStats) []sentinel.Replica {
-	replicas := slices.Clone(m.Replicas[:min(len(m.Replicas), maxCheckedReplicas)])
+	replicas := slices.Clone(replicalimit.First(m.Replicas))
 	for _, report := range s.trustedReports(m) {
 		for _, r := range report.Replicas {
-			if len(replicas) < maxCheckedReplicas && report.Address == m.View.Master && isDown(r) && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
+			if len(replicas) < replicalimit.Examined && report.Address == m.View.Master && isDown(r) && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
 				replicas = append(replicas, r)
 			}
 		}
@@ -247,7 +245,7 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 		l.add("promotion-impossible", name, "", "the Sentinels know no replica of master %s, so no failover from %s is possible", name, m.View.Master)
 	case len(replicas) == 0 && m.AttachedReplicas > 0:
 		l.add("promotion-impossible", name, "", "master %s has %s, but the Sentinels list none, so a failover from %s may be impossible; Sentinels discover a new replica within 10 s, but do not list one with replica-announced no in its configuration",
-			name, countOf(m.AttachedReplicas, "replica"), m.View.Master).
+			name, plural.Count(m.AttachedReplicas, "replica"), m.View.Master).
 			withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 	case len(replicas) == 0:
 		l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; start a new, empty node with replicaof in its configuration file", name, m.View.Master)
@@ -266,7 +264,7 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 		case masterUp && isReplacingData(r):
 			reason = ReplicaProblem(r)
 		}
-		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)", name, countOf(len(replicas), "replica"), m.View.Master, r.Address, reason)
+		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)", name, plural.Count(len(replicas), "replica"), m.View.Master, r.Address, reason)
 	}
 }
 
@@ -316,7 +314,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 				remedy = "upgrade the replicas that are older than the master, which do not count"
 			}
 			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; %s, or lower acknowledge",
-				listener.Address, countOf(required, "replica"), name, countOf(linked, "linked replica"), consequence, remedy).
+				listener.Address, plural.Count(required, "replica"), name, plural.Count(linked, "linked replica"), consequence, remedy).
 				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 		case all && m.ReplicaSet != nil && m.ReplicaSet.Preferred != "":
 			l.add("acknowledge-short", name, listener.Address, "listener %s: replica %s of %s cannot confirm writes, but Sentinel would promote it first (acknowledge: all), so %s; repair or stop that replica, or give all replicas the same replica-priority",
@@ -324,7 +322,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 				withCommand("%s INFO replication", s.nodeCLI(m).at(m.ReplicaSet.Preferred))
 		case linked == required && refuses:
 			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
-				listener.Address, name, countOf(required, "replica"), linked-1)
+				listener.Address, name, plural.Count(required, "replica"), linked-1)
 		case prioritiesDiffer && 0 < n && n < len(m.Replicas), all && len(promotable) > 1:
 			risk := "only " + strconv.Itoa(n) + " must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes"
 			if all {
@@ -342,7 +340,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 			}
 		case unlisted > 0 && 0 < n && n < linked:
 			l.add("acknowledge-unequal", name, listener.Address, "listener %s: master %s has %s of unknown priority that the Sentinels do not list (replica-announced no), so a failover may promote a replica that lacks confirmed writes (acknowledge); "+
-				"set replica-announced yes and the same replica-priority on all replicas, and in their configuration files", listener.Address, name, countOf(unlisted, "replica")).
+				"set replica-announced yes and the same replica-priority on all replicas, and in their configuration files", listener.Address, name, plural.Count(unlisted, "replica")).
 				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
 		}
 	}
@@ -532,7 +530,7 @@ func (s Snapshot) checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, maste
 	}
 	if required, _ := strconv.Atoi(n.Settings["min-replicas-to-write"]); required >= linked {
 		trouble := l.add("writes-stop", name, n.Address, "replica %s of %s would refuse all writes if promoted after a crash: it requires %s (min-replicas-to-write), but would have %d until the old master is back",
-			n.Address, name, countOf(required, "replica"), linked-1)
+			n.Address, name, plural.Count(required, "replica"), linked-1)
 		if slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return !r.LinkUp }) { // a lower setting would outlast the outage
 			trouble.addText("; bring back the replicas that are not linked")
 			return
@@ -552,7 +550,7 @@ func capacityShortfall(n, master Node) string {
 	case 0 < maxClients && maxClients < master.Clients:
 		return fmt.Sprintf("its maxclients is %d, but the master has %d clients; raise maxclients, also in its configuration file, and the open file limit, which caps it", maxClients, master.Clients)
 	case 0 < databases && databases < masterDatabases:
-		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", countOf(databases, "database"), masterDatabases)
+		return fmt.Sprintf("it has %s, but the master has %d; set databases to the same value on all nodes", plural.Count(databases, "database"), masterDatabases)
 	}
 	return ""
 }

@@ -197,13 +197,6 @@ func TestUnmonitoredMasterIsReported(t *testing.T) {
 	}
 }
 
-func TestCountOfPluralizes(t *testing.T) {
-	got := []string{countOf(0, "replica"), countOf(1, "replica"), countOf(1, "reply"), countOf(2, "reply")}
-	if want := []string{"0 replicas", "1 replica", "1 reply", "2 replies"}; !slices.Equal(got, want) {
-		t.Errorf("countOf = %q, want %q", got, want)
-	}
-}
-
 func TestUnusableReplicasAreShortForAcknowledge(t *testing.T) {
 	linked := sentinel.Replica{Address: "b:1", LinkUp: true, Priority: 100}
 	for want, m := range map[string]sentinel.MasterStats{

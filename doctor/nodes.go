@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/replicalimit"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -74,10 +75,6 @@ type NodePoller struct {
 	group *sentinel.Group // set by UseDialerOf
 }
 
-// maxPolledReplicas limits the replicas polled per master, because a Sentinel can report any
-// number.
-const maxPolledReplicas = 20
-
 // NewNodePoller creates a poller for the given masters and their replicas. It does not connect
 // until Run or Poll is called.
 func NewNodePoller(masters func() []sentinel.MasterStats, cfg *config.Config) *NodePoller {
@@ -118,7 +115,7 @@ func (p *NodePoller) Poll(ctx context.Context) {
 			continue
 		}
 		polled := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving() || m.Abandoned.Times > 0)}
-		for _, replica := range m.Replicas[:min(len(m.Replicas), maxPolledReplicas)] {
+		for _, replica := range replicalimit.First(m.Replicas) {
 			// A replica that is down but connected may be running and answer with an error.
 			if gone := isDown(replica) && strings.Contains(replica.Flags, "disconnected"); !gone && replica.Address != v.Master {
 				polled = append(polled, p.pollNode(ctx, v.Name, replica.Address, false))

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/internal/plural"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 )
@@ -201,10 +202,10 @@ func (s Snapshot) checkElection(l *troubleList, m sentinel.MasterStats) {
 	minQuorum := slices.MinFunc(reports, func(a, b masterReport) int { return cmp.Compare(a.Quorum, b.Quorum) }).Quorum
 	switch {
 	case minQuorum > known:
-		s.suggestQuorum(l.add("sentinels-missing", name, "", "master %s has a quorum of %d but only %s, so no failover is possible; add Sentinels, or lower the quorum on each", name, minQuorum, countOf(known, "Sentinel")), m)
+		s.suggestQuorum(l.add("sentinels-missing", name, "", "master %s has a quorum of %d but only %s, so no failover is possible; add Sentinels, or lower the quorum on each", name, minQuorum, plural.Count(known, "Sentinel")), m)
 	case m.SightedSentinels < needed:
 		l.add("sentinels-missing", name, "", "master %s: holdfast reaches %d of %s, but a failover needs %d; start the others, or make sure that holdfast can query them",
-			name, m.SightedSentinels, countOf(known, "Sentinel"), needed).
+			name, m.SightedSentinels, plural.Count(known, "Sentinel"), needed).
 			withCommand("%s SENTINEL SENTINELS %s", s.sentinelCLI().at(reports[0].sentinelAddr), name)
 	}
 	s.checkSentinelLinks(l, name, needed, reports)
@@ -324,7 +325,7 @@ func (s Snapshot) keepsAbandoning(m sentinel.MasterStats) bool {
 // describeAbandoned returns the text of failover-abandoned up to the cause.
 func describeAbandoned(m sentinel.MasterStats) string {
 	a := m.Abandoned
-	return fmt.Sprintf("master %s: the Sentinels aborted %s, most recently at %s, because ", m.View.Name, countOf(a.Times, "failover"), a.Last.UTC().Format("15:04:05 MST"))
+	return fmt.Sprintf("master %s: the Sentinels aborted %s, most recently at %s, because ", m.View.Name, plural.Count(a.Times, "failover"), a.Last.UTC().Format("15:04:05 MST"))
 }
 
 // checkAbandonedFailovers reports why the Sentinels gave up a failover.

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast/config"
@@ -122,17 +121,6 @@ func (l *troubleList) add(id ID, master, about, format string, args ...any) *Tro
 // has reports whether the list has a trouble with this ID and subject.
 func (l *troubleList) has(id ID, about string) bool {
 	return slices.ContainsFunc(l.troubles, func(t Trouble) bool { return t.ID == id && t.About == about })
-}
-
-// countOf returns n followed by noun in the singular or plural: "1 reply", "2 replies".
-func countOf[N int | int64 | uint64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	if stem, ok := strings.CutSuffix(noun, "y"); ok {
-		noun = stem + "ie"
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }
 
 // addText appends to the text.

@@ -26,5 +26,5 @@ func formatLastRequest(now time.Time, m Master) string {
 	if r.At.IsZero() || r.Waiting != "" {
 		return ""
 	}
-	return fmt.Sprintf("holdfast has requested %s, most recently from Sentinel %s %s (cause: %s).", plural(m.Requests, "failover"), r.Sentinel, formatAgo(now, r.At), r.Cause)
+	return fmt.Sprintf("holdfast has requested %s, most recently from Sentinel %s %s (cause: %s).", formatCountOf(m.Requests, "failover"), r.Sentinel, formatAgo(now, r.At), r.Cause)
 }

@@ -3,7 +3,6 @@ package health
 import (
 	"context"
 	"fmt"
-	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/localaddr"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -29,7 +29,7 @@ type Fitness struct {
 	loopErr       atomic.Pointer[error] // set by watchLoops; nil while the event loops respond
 
 	evaluators       []*evaluator
-	localAddrs       map[netip.Addr]bool // addresses of this machine
+	localAddrs       localaddr.List // addresses of this machine
 	localAddrsReadAt time.Time
 	viewChanged      chan struct{} // signaled when a View changes
 }
@@ -134,7 +134,7 @@ func (f *Fitness) probeMasters() {
 
 func (f *Fitness) evaluateAll(now time.Time) {
 	if now.Sub(f.localAddrsReadAt) >= localAddrsInterval {
-		f.localAddrs, f.localAddrsReadAt = localAddresses(), now
+		f.localAddrs, f.localAddrsReadAt = localaddr.Read(), now
 	}
 	stats, proxyStats := f.group.Stats(), f.proxyStats()
 	for _, e := range f.evaluators {
@@ -144,20 +144,6 @@ func (f *Fitness) evaluateAll(now time.Time) {
 			f.notify(e.vip, fitness)
 		}
 	}
-}
-
-// localAddresses returns the addresses of all interfaces. If they cannot be read, the result is
-// empty and the master counts as remote.
-func localAddresses() map[netip.Addr]bool {
-	localAddrs := make(map[netip.Addr]bool)
-	addrs, _ := net.InterfaceAddrs()
-	for _, a := range addrs {
-		if n, ok := a.(*net.IPNet); ok {
-			ip, _ := netip.AddrFromSlice(n.IP)
-			localAddrs[ip.Unmap()] = true
-		}
-	}
-	return localAddrs
 }
 
 // startupGrace is how long a new process has to become fit before it is reported as unfit. It
@@ -192,7 +178,7 @@ type evaluator struct {
 
 // evaluate returns the current fitness. ok is false while the process is starting up and has not
 // been fit yet.
-func (e *evaluator) evaluate(now time.Time, loopErr *error, stats sentinel.Stats, proxyStats proxy.Stats, localAddrs map[netip.Addr]bool) (f vip.Fitness, ok bool) {
+func (e *evaluator) evaluate(now time.Time, loopErr *error, stats sentinel.Stats, proxyStats proxy.Stats, localAddrs localaddr.List) (f vip.Fitness, ok bool) {
 	if e.startedAt.IsZero() {
 		e.startedAt = now
 	}
@@ -312,10 +298,10 @@ func maxDownAfter(masters []sentinel.MasterStats) (longest time.Duration) {
 }
 
 // allMastersAt reports whether there is at least one master and all of them are at localAddrs.
-func allMastersAt(localAddrs map[netip.Addr]bool, masters []sentinel.MasterStats) bool {
+func allMastersAt(localAddrs localaddr.List, masters []sentinel.MasterStats) bool {
 	for _, m := range masters {
 		addr, err := netip.ParseAddrPort(m.View.Master)
-		if err != nil || !localAddrs[addr.Addr().Unmap()] {
+		if err != nil || !localAddrs.Assigned(addr.Addr()) {
 			return false
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/localaddr"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -30,14 +31,14 @@ type fitnessFixture struct {
 	t          *testing.T
 	evaluator  evaluator
 	now        time.Time
-	localAddrs map[netip.Addr]bool
+	localAddrs localaddr.List
 	loopErr    *error
 
 	masterUnreachable bool
 }
 
 func newFitnessFixture(t *testing.T) *fitnessFixture {
-	return &fitnessFixture{fixture: healthyFixture(), t: t, evaluator: evaluator{grace: fixedGrace, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, now: noon, localAddrs: map[netip.Addr]bool{}}
+	return &fitnessFixture{fixture: healthyFixture(), t: t, evaluator: evaluator{grace: fixedGrace, addresses: []netip.Addr{netip.MustParseAddr("10.0.0.100")}}, now: noon}
 }
 
 // expectAfter advances the clock by d and checks the result. want is "" for fully fit, "?" for no
@@ -173,7 +174,7 @@ func TestLocalMasterStaysSetUntilFailover(t *testing.T) {
 	if v := fx.expectAfter(0, ""); v.LocalMaster {
 		t.Error("LocalMaster = true for a remote master")
 	}
-	fx.localAddrs[netip.MustParseAddr("10.0.0.2")] = true
+	fx.localAddrs = localaddr.List{netip.MustParseAddr("10.0.0.2")}
 	if v := fx.expectAfter(time.Second, ""); !v.LocalMaster {
 		t.Error("LocalMaster = false for a local master")
 	}
@@ -259,9 +260,6 @@ func TestUnfitNodeIsReportedOnce(t *testing.T) {
 	<-done
 	if len(notified) > 0 {
 		t.Errorf("unexpected second notification: %+v", <-notified)
-	}
-	if !localAddresses()[netip.MustParseAddr("127.0.0.1")] {
-		t.Error("localAddresses does not include 127.0.0.1")
 	}
 }
 

@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"holdfast/internal/plural"
 )
 
 // formatSeconds formats a duration given in seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
@@ -63,14 +65,11 @@ func formatCount(n uint64) string {
 }
 
 // formatClients formats a number of clients: "1 client", "2 clients".
-func formatClients(n int) string { return plural(n, "client") }
+func formatClients(n int) string { return formatCountOf(n, "client") }
 
-// plural formats n followed by a regular noun in the singular or plural.
-func plural[N int | uint64](n N, noun string) string {
-	if n != 1 {
-		noun += "s"
-	}
-	return formatCount(uint64(n)) + " " + noun
+// formatCountOf is formatCount followed by a noun.
+func formatCountOf[N int | uint64](n N, noun string) string {
+	return formatCount(uint64(n)) + " " + plural.Noun(n, noun)
 }
 
 // formatListener formats the address of a listener. A wildcard address is reported as configured in

@@ -53,7 +53,7 @@ func sentinelOutlook(now time.Time, m sentinel.MasterStats, requesting bool) str
 			subject, wait, d.DownAfter.Milliseconds(), afterDetection(m))
 	case d.Hearing > 0:
 		return fmt.Sprintf("The master still replies to %d of %s, so no failover is expected. Check the network between holdfast and the master.",
-			d.Hearing, plural(m.KnownSentinels, "Sentinel"))
+			d.Hearing, formatCountOf(m.KnownSentinels, "Sentinel"))
 	}
 	return "Too few Sentinels report on this master to tell when they will consider it down."
 }
@@ -61,7 +61,7 @@ func sentinelOutlook(now time.Time, m sentinel.MasterStats, requesting bool) str
 // describeMissingSentinels allows for Sentinels that only holdfast cannot reach.
 func describeMissingSentinels(m sentinel.MasterStats) string {
 	return fmt.Sprintf("A failover needs %s, but holdfast reaches %d of %d. If the others are down, no failover is possible.",
-		plural(m.NeededSentinels, "Sentinel"), m.SightedSentinels, m.KnownSentinels)
+		formatCountOf(m.NeededSentinels, "Sentinel"), m.SightedSentinels, m.KnownSentinels)
 }
 
 // afterDetection says what follows once the Sentinels consider the master down.

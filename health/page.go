@@ -19,10 +19,10 @@ var pageSource string
 var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"formatAgo": formatAgo, "formatElapsed": formatElapsed, "formatSeconds": formatSeconds, "formatCount": formatCount, "formatBytes": formatBytes, "orDash": orDash, "countRefused": countRefused,
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
-	"formatClients": formatClients, "formatListener": formatListener, "plural": plural[int], "formatReadCount": Master.formatReadCount,
+	"formatClients": formatClients, "formatListener": formatListener, "plural": formatCountOf[int], "formatReadCount": Master.formatReadCount,
 	"replicaClass": replicaClass, "staleReplicasNote": Master.staleReplicasNote, "formatSilence": formatSilence,
 	"formatLastRequest": formatLastRequest,
-	"formatCommands":    func(n uint64) string { return plural(n, "command") },
+	"formatCommands":    func(n uint64) string { return formatCountOf(n, "command") },
 	"formatAmount":      formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },

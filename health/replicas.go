@@ -4,15 +4,9 @@ import (
 	"cmp"
 
 	"holdfast/doctor"
+	"holdfast/internal/replicalimit"
 	"holdfast/sentinel"
 )
-
-// maxReplicas limits the replicas shown per master, because a Sentinel can report any number.
-const maxReplicas = 100
-
-func truncateReplicas(replicas []sentinel.Replica) []sentinel.Replica {
-	return replicas[:min(len(replicas), maxReplicas)]
-}
 
 // replicaState describes the state of a replica.
 func replicaState(r sentinel.Replica) string {
@@ -57,7 +51,7 @@ func (m Master) staleReplicasNote() string {
 	case m.Address == "":
 		return ""
 	case m.Stale.List && !m.Stale.Attached:
-		return "No Sentinel reports the replicas now, so this list is the last one known. The master reports " + plural(m.Attached, "connected replica") + "."
+		return "No Sentinel reports the replicas now, so this list is the last one known. The master reports " + formatCountOf(m.Attached, "connected replica") + "."
 	case m.Stale.List:
 		return "Neither a Sentinel nor the master reports the replicas now, so this list is the last one known."
 	case m.Stale.Links && len(m.Replicas) > 0:
@@ -99,7 +93,7 @@ func (m Master) formatReads(r sentinel.Replica) string {
 func (m Master) formatReadCount(r sentinel.Replica) string {
 	for _, reads := range m.Traffic.Reads {
 		if reads.Address == r.Address {
-			return plural(reads.Answered, "read")
+			return formatCountOf(reads.Answered, "read")
 		}
 	}
 	return ""
@@ -132,7 +126,7 @@ func (st *Status) writeReplicas(printf func(string, ...any)) {
 }
 
 func (out metricSink) replicas(m sentinel.MasterStats) {
-	for _, r := range truncateReplicas(m.Replicas) {
+	for _, r := range replicalimit.First(m.Replicas) {
 		labels := []string{"master", m.View.Name, "replica", r.Address}
 		out.gauge("replica_linked", "1 if the replica's replication link to its master is known to be up.", boolToFloat(r.LinkUp), labels...)
 		out.gauge("replica_link_unknown", "1 if nothing current is known about the replica's link, for example because the master does not reply.", boolToFloat(r.LinkUnknown), labels...)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/doctor"
+	"holdfast/internal/replicalimit"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -167,7 +168,7 @@ func masterStatus(now time.Time, stats sentinel.Stats, proxyStats proxy.MasterSt
 	m.Sentinels = SentinelCounts{Known: s.KnownSentinels, Answer: s.SightedSentinels, Needed: s.NeededSentinels}
 	m.Attached, m.Restarts, m.Losses = s.AttachedReplicas, s.Reboots, s.Losses
 	m.Request, m.Requests = s.Request, s.Requests
-	m.Replicas = nonNil(truncateReplicas(s.Replicas))
+	m.Replicas = nonNil(replicalimit.First(s.Replicas))
 	for _, f := range s.Failovers {
 		m.Failovers = append(m.Failovers, failoverStatus(f, proxyStats.Carried))
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/doctor"
+	"holdfast/internal/localaddr"
 	"holdfast/legible"
 	"holdfast/sentinel"
 )
@@ -107,7 +108,7 @@ func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.
 func (s *Server) masterIsRemote(name string) (master string, remote bool) {
 	for _, m := range s.sources.Sentinel().Masters {
 		if addr, err := netip.ParseAddrPort(m.View.Master); err == nil && m.View.Name == name {
-			return m.View.Master, !localAddresses()[addr.Addr().Unmap()]
+			return m.View.Master, !localaddr.Read().Assigned(addr.Addr())
 		}
 	}
 	return "", false

@@ -197,13 +197,13 @@ func listenerState(l proxy.ListenerStats) string {
 		state += "; announced as " + l.Announce
 	}
 	if l.Denied > 0 {
-		state += "; " + plural(l.Denied, "client") + " not in networks"
+		state += "; " + formatCountOf(l.Denied, "client") + " not in networks"
 	}
 	if l.BadProxyHeaders > 0 {
-		state += "; " + plural(l.BadProxyHeaders, "bad PROXY header")
+		state += "; " + formatCountOf(l.BadProxyHeaders, "bad PROXY header")
 	}
 	if l.TLS != nil && l.TLS.Failed > 0 {
-		state += fmt.Sprintf("; %s failed, last error: %s", plural(l.TLS.Failed, "handshake"), l.TLS.Last)
+		state += fmt.Sprintf("; %s failed, last error: %s", formatCountOf(l.TLS.Failed, "handshake"), l.TLS.Last)
 	}
 	return state
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/replicalimit"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -23,7 +24,6 @@ const (
 	changeInterval = 20 * time.Millisecond
 	// deniedInterval is how long a login is not used after a refusal, which adds to the ACL LOG.
 	deniedInterval = 10 * time.Second
-	maxReplicas    = 32
 )
 
 // Options says which nodes to watch.
@@ -258,7 +258,7 @@ func (w *Watcher) watchReplicas(ctx context.Context, running *sync.WaitGroup, re
 	}
 	old, next := *w.replicas.Load(), map[string]*source{}
 	for _, r := range replicas {
-		if !r.Fit(&config.Listener{}) || next[r.Address] != nil || len(next) == maxReplicas {
+		if !r.Fit(&config.Listener{}) || next[r.Address] != nil || len(next) == replicalimit.Examined {
 			continue
 		}
 		s := old[r.Address]

@@ -10,12 +10,12 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
 
 	"holdfast/health"
+	"holdfast/internal/localaddr"
 	"holdfast/legible"
 	"holdfast/node"
 )
@@ -85,14 +85,7 @@ func dialControl(ctx context.Context, target string) (*httpConn, error) {
 // reachableFromLoopback reports whether ip is an address of this machine. An IPv6 link-local
 // address does not count, because its replies are tied to its interface.
 func reachableFromLoopback(ip netip.Addr) bool {
-	if ip.IsLoopback() {
-		return true
-	}
-	addrs, _ := net.InterfaceAddrs()
-	return !(ip.Is6() && ip.IsLinkLocalUnicast()) && slices.ContainsFunc(addrs, func(a net.Addr) bool {
-		n, ok := a.(*net.IPNet)
-		return ok && n.IP.Equal(ip.AsSlice())
-	})
+	return localaddr.IsLocal(ip) && !(ip.Is6() && ip.IsLinkLocalUnicast())
 }
 
 // request sends a request and reads the head of the response. The caller closes c instead of the

@@ -13,7 +13,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime/debug"
-	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -24,6 +23,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
+	"holdfast/internal/localaddr"
 	"holdfast/proxy"
 )
 
@@ -400,13 +400,13 @@ func (lc *lifecycle) reportSummary(s *successor, handedOver proxy.HandoverResult
 // with this process must be closed explicitly when their address moves, because the routers now
 // belong to the successor.
 func (srv *server) missingVIPs() (missing []netip.Addr) {
-	localAddrs, err := net.InterfaceAddrs()
-	if err != nil {
+	localAddrs := localaddr.Read()
+	if len(localAddrs) == 0 { // unknown
 		return nil
 	}
 	for _, v := range srv.cfg.VIP {
 		for _, a := range v.Addresses {
-			if !slices.ContainsFunc(localAddrs, func(n net.Addr) bool { return strings.HasPrefix(n.String(), a.String()+"/") }) {
+			if !localAddrs.Assigned(a) {
 				missing = append(missing, a)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"holdfast/config"
 	"holdfast/handover"
 	"holdfast/health"
+	"holdfast/internal/localaddr"
 	"holdfast/proxy"
 	"holdfast/vip"
 )
@@ -191,15 +192,13 @@ func (m *Migrator) chooseTarget(ctx context.Context, r vip.Stats) (*migrationTar
 // IP address, every address of the machine counts as its own.
 func (m *Migrator) otherPeers() []string {
 	host, port, _ := net.SplitHostPort(m.cfg.Address)
-	var localAddrs []net.Addr
+	var localAddrs localaddr.List
 	if ip, err := netip.ParseAddr(host); err != nil || ip.IsUnspecified() {
-		localAddrs, _ = net.InterfaceAddrs() // on error, this node just sends itself a useless request
+		localAddrs = localaddr.Read() // on error, this node just sends itself a useless request
 	}
 	return slices.DeleteFunc(slices.Clone(m.cfg.Peers), func(peer string) bool {
-		return peer == m.cfg.Address || slices.ContainsFunc(localAddrs, func(a net.Addr) bool {
-			ip, _, _ := strings.Cut(a.String(), "/")
-			return peer == net.JoinHostPort(ip, port)
-		})
+		addr, _ := netip.ParseAddrPort(peer)
+		return peer == m.cfg.Address || localAddrs.Assigned(addr.Addr()) && fmt.Sprint(addr.Port()) == port
 	})
 }
 

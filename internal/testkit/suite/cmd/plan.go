@@ -39,7 +39,8 @@ var basicPlan = plan{suite: suite.BasicSuite, first: variant{name: "basic"}, sim
 // inQuickSuite reports whether "make test" builds the package without being asked for it. The others
 // test the tools and the simulator's models, or mostly need more than Redis.
 func inQuickSuite(p pkg) bool {
-	return !strings.HasPrefix(p.name(), "internal/") || p.ImportPath == simbuild.Package
+	isBelow := func(dir string) bool { return strings.HasPrefix(p.name()+"/", "internal/"+dir+"/") }
+	return !slices.ContainsFunc([]string{"e2e", "sim", "testkit", "tools"}, isBelow) || p.ImportPath == simbuild.Package
 }
 
 var noRace = variant{name: "no-race", setting: suite.Race}
