@@ -104,7 +104,7 @@ func TestViewIsStaleAfterProcessStall(t *testing.T) {
 		tr.hasPendingEvents = func() bool { return false }
 		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		if now := time.Now(); tr.isViewStale(now) || !tr.isViewStale(now.Add(tr.machine.opts.stallThreshold()+time.Millisecond)) {
+		if now := time.Now(); tr.isViewStale(now) || !tr.isViewStale(now.Add(tr.opts.stallThreshold()+time.Millisecond)) {
 			t.Error("want isViewStale to be true only after stallThreshold")
 		}
 	})

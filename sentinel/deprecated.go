@@ -67,9 +67,3 @@ func (t *Tracker) Affirmed(v *View, after time.Time) bool { return t.VerifiedSin
 
 // Deprecated: use [ReplicaSelector.VerifiedSince].
 func (s *ReplicaSelector) Affirmed(v *View, after time.Time) bool { return s.VerifiedSince(v, after) }
-
-// Deprecated: use [View.AttachedReplicas].
-func (v *View) Attached() int { return v.AttachedReplicas() }
-
-// Deprecated: use [View.MayHaveReplaced].
-func (v *View) Overtakes(w *View, now time.Time) bool { return v.MayHaveReplaced(w, now) }

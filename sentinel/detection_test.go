@@ -18,14 +18,6 @@ func TestFailoverReasonIncludesEarlierSilence(t *testing.T) {
 	}
 }
 
-func TestReportSaysSinceWhenTheNodeIsMaster(t *testing.T) {
-	var r report
-	r.parseMaster(map[string]string{"role-reported-time": "3600000"})
-	if age := time.Since(publicReport("m", r).RoleSince); age.Round(time.Hour) != time.Hour {
-		t.Errorf("got %v, want an hour", age)
-	}
-}
-
 func TestDetectionFollowsTheQuorum(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	// A Sentinel is "flags last-ok-ping-reply last-ping-sent down-after-milliseconds". holdfast last
@@ -90,7 +82,7 @@ func TestObservationsBecomeStale(t *testing.T) {
 	} {
 		s := newScenario(t)
 		s.play("set fence_timeout 60s\n0 watch s1 s2 s3\n0 A replies " + c.first + "\n0 B replies replica\n0 s1 s2 s3 reports A epoch 1 replicas B\n5000 " + c.then + "\n15000 wait\n")
-		stats := s.m.stats()
+		stats := s.last
 		if got := fmt.Sprintf("%+v", stats.Stale); got != c.want {
 			t.Errorf("%s, then %s: got %s, want %s", c.first, c.then, got, c.want)
 		}

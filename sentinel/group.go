@@ -92,12 +92,11 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		}
 		demote := func(ctx context.Context, d demotion) demotionResult {
 			result := p.demote(ctx, d)
-			result.warnUnsaved(g.trackers[name].log)
+			warnUnsaved(result, g.trackers[name].log)
 			return result
 		}
 		g.trackers[name] = newTracker(name, opts, probe, demote, g.pollNow, log)
 		g.trackers[name].prober = p
-		g.trackers[name].queryVersion = func(ctx context.Context, addr string) node.Version { return p.probe(ctx, addr).Version }
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 		g.trackers[name].sentinelTLSError = g.sentinelTLSError
 		if opts.requestFailover {
@@ -209,7 +208,7 @@ func (g *Group) Stats() Stats {
 		s.Sentinels = append(s.Sentinels, w.stats())
 	}
 	for _, name := range g.names {
-		m := *g.trackers[name].snapshot.Load()
+		m := g.trackers[name].snapshot.Load().MasterStats
 		m.Unheard = g.trackers[name].catchUpTimeouts.Load()
 		if r := g.requesters[name]; r != nil {
 			r.fillStats(&m)
@@ -227,4 +226,22 @@ func (g *Group) Stats() Stats {
 		s.Servers = *servers
 	}
 	return s
+}
+
+// Lineages returns the Lineage of each master, by name.
+func (g *Group) Lineages() map[string]Lineage {
+	all := make(map[string]Lineage)
+	for name, t := range g.trackers {
+		all[name] = t.snapshot.Load().lineage
+	}
+	return all
+}
+
+// InheritLineages restores the Lineages of a predecessor. It must be called before Run.
+func (g *Group) InheritLineages(all map[string]Lineage) {
+	for name, l := range all {
+		if t := g.trackers[name]; t != nil {
+			t.snapshot.Store(t.machine.step(time.Now(), l).snapshot)
+		}
+	}
 }

@@ -61,25 +61,6 @@ func (s dataSample) isFromNode(addr, name string) bool {
 	return s.Address == addr || name != "" && s.Name == name
 }
 
-// Lineages returns the Lineage of each master, by name.
-func (g *Group) Lineages() map[string]Lineage {
-	all := make(map[string]Lineage)
-	for name, t := range g.trackers {
-		all[name] = t.snapshot.Load().lineage
-	}
-	return all
-}
-
-// InheritLineages restores the Lineages of a predecessor. It must be called before Run.
-func (g *Group) InheritLineages(all map[string]Lineage) {
-	for name, l := range all {
-		if t := g.trackers[name]; t != nil {
-			t.machine.inheritLineage(l)
-			t.snapshot.Store(t.machine.stats())
-		}
-	}
-}
-
 // inheritLineage restores the Lineage of a predecessor. A reload with lineage: warn accepts a
 // refused master, and it stays accepted after a reload back to lineage: require.
 func (m *stateMachine) inheritLineage(l Lineage) {

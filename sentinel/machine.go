@@ -37,11 +37,6 @@ func (o options) majorityTimeout() time.Duration { return 2 * o.timeout }
 // stateMachine decides which node is master for one master name. It has no sockets, clock or
 // goroutines, and it is deterministic. It is not safe for concurrent use.
 //
-// Its inputs are the methods in this file that take the current time: tick, setMembers,
-// handleReport, handleMissedPoll, handleEvent, handleProbe, handleDoubt, requestProbe,
-// setManualFence and handleDemotion. After each input, the caller reads the outputs: view,
-// takePollRequest, nextProbe, nextDemotion, logQueue and nextTick.
-//
 // The state machine keeps an accepted configuration (an address and an epoch) and the latest probe
 // results (what nodes report about themselves). updateState derives the state from both.
 type stateMachine struct {
@@ -89,6 +84,7 @@ type stateMachine struct {
 	probeRequestedAt time.Time     // a new connection is waiting for a probe that starts after this; see View.Verify
 	replicas         replicaCounts // as reported by the master
 	usable           replicaHistory
+	streams          streamHistory
 
 	view     View
 	reason   string // current reason; view.Reason is the one the View began with
@@ -137,22 +133,20 @@ const failoverPollInterval = 100 * time.Millisecond
 // isFailoverPending reports whether the outcome of a failover is still unknown.
 func (m *stateMachine) isFailoverPending() bool { return m.activeFence() != nil || m.leader.id != "" }
 
-// tick handles timeouts. It must be called at nextTick, and may be called at any other time.
-func (m *stateMachine) tick(now time.Time) {
-	m.advanceClock(now)
+// tick handles timeouts.
+func (m *stateMachine) tick() {
 	m.updateGroup()
 	m.expireFences()
 	m.expireManualFence()
 	m.evaluateConfigs()
 	m.updateState()
-	if m.isFailoverPending() && !now.Before(m.polledAt.Add(failoverPollInterval)) {
+	if m.isFailoverPending() && !m.now.Before(m.polledAt.Add(failoverPollInterval)) {
 		m.wantPoll = true
 	}
 }
 
 // setMembers replaces the list of watched Sentinels.
-func (m *stateMachine) setMembers(now time.Time, members []member) {
-	m.advanceClock(now)
+func (m *stateMachine) setMembers(members []member) {
 	removed := maps.Clone(m.sentinels)
 	for _, listed := range members {
 		delete(removed, listed.addr)
@@ -174,8 +168,7 @@ func (m *stateMachine) setMembers(now time.Time, members []member) {
 }
 
 // handleReport handles a Sentinel's reply to a poll.
-func (m *stateMachine) handleReport(now time.Time, r report) {
-	m.advanceClock(now)
+func (m *stateMachine) handleReport(r report) {
 	s := m.sentinels[r.via]
 	if s == nil || r.startedAt.Before(s.report.startedAt) {
 		return
@@ -201,8 +194,7 @@ func (m *stateMachine) handleReport(now time.Time, r report) {
 // handleMissedPoll records that a Sentinel did not reply to a poll in time. Its last report stays
 // valid, but the other Sentinels are polled, and the master is probed more often while fewer than a
 // quorum are responsive.
-func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt time.Time) {
-	m.advanceClock(now)
+func (m *stateMachine) handleMissedPoll(via string, startedAt time.Time) {
 	s := m.sentinels[via]
 	if s == nil || !s.report.startedAt.Before(startedAt) {
 		return
@@ -215,8 +207,7 @@ func (m *stateMachine) handleMissedPoll(now time.Time, via string, startedAt tim
 }
 
 // handleEvent handles an event published by a Sentinel.
-func (m *stateMachine) handleEvent(now time.Time, e event) {
-	m.advanceClock(now)
+func (m *stateMachine) handleEvent(e event) {
 	m.countEvent(e.kind)
 	s := m.sentinels[e.via]
 	if s == nil || m.foreign[e.via] {
@@ -254,14 +245,13 @@ func (m *stateMachine) handleEvent(now time.Time, e event) {
 		m.removeFence(e.id)
 		m.manualFence = manualFence{} // the switchover has failed
 	case e.needsProbe() && e.node == m.addr:
-		m.suspectedAt = now
+		m.suspectedAt = m.now
 	}
 	m.updateState()
 }
 
 // handleProbe handles the result of a probe.
-func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
-	m.advanceClock(now)
+func (m *stateMachine) handleProbe(p probeResult) {
 	m.counts.Probes[p.status]++
 	if p.startedAt.Before(m.probes[p.addr].startedAt) || p.addr != m.addr && !m.isCandidate(p.addr) {
 		return
@@ -291,64 +281,23 @@ func (m *stateMachine) handleProbe(now time.Time, p probeResult) {
 
 // handleDoubt handles evidence from the data path against the View numbered seq. It schedules one
 // probe of the master, however many sessions report the same evidence.
-func (m *stateMachine) handleDoubt(now time.Time, seq uint64) {
-	m.advanceClock(now)
+func (m *stateMachine) handleDoubt(seq uint64) {
 	if seq == m.view.Seq && m.suspectedAt.IsZero() {
-		m.suspectedAt = now
+		m.suspectedAt = m.now
 		m.counts.Doubts++
 	}
 }
 
 // requestProbe schedules a new probe of the master.
-func (m *stateMachine) requestProbe(now time.Time) {
-	m.advanceClock(now)
-	m.probeRequestedAt = now
+func (m *stateMachine) requestProbe() {
+	m.probeRequestedAt = m.now
 	m.updateState()
 }
 
 // setManualFence sets the switchover's fence. The zero value removes it.
-func (m *stateMachine) setManualFence(now time.Time, f manualFence) {
-	m.advanceClock(now)
+func (m *stateMachine) setManualFence(f manualFence) {
 	m.manualFence = f
 	m.updateState()
-}
-
-// handleDemotion handles the result of an attempt to demote an old master.
-func (m *stateMachine) handleDemotion(now time.Time, result demotionResult) {
-	m.advanceClock(now)
-	old, ok := m.oldMasters[result.oldMaster]
-	if !ok {
-		return
-	}
-	old.attempts++
-	old.attemptedAt = now
-	switch {
-	case result.demoted:
-		old.demoted = true
-		m.counts.Demotions++
-		m.queueLog(levelWarn, "demote", "the old master %s still reported role:master; holdfast made it a replica of %s and disconnected its clients", result.oldMaster, result.announcedMaster)
-	case result.skipReason != "":
-		old.skipReason = fmt.Sprintf("%s and %s both report role:master and may have different data: %s. holdfast leaves both unchanged; "+
-			"Sentinel will make %[1]s a replica of %[2]s, and any data that exists only on %[1]s will be lost", result.oldMaster, result.newMaster, result.skipReason)
-		m.counts.FailedDemotions++
-		m.queueLog(levelWarn, "demote", "%s", old.skipReason)
-	case result.err == nil:
-		old.demoted = true
-		m.queueLog(levelInfo, "demote", "the old master %s is already a replica", result.oldMaster)
-	default:
-		m.counts.FailedDemotions++
-		m.queueLog(levelWarn, "demote", "cannot make the old master %s a replica of %s: %v", result.oldMaster, result.announcedMaster, result.err)
-	}
-	m.oldMasters[result.oldMaster] = old
-}
-
-// takePollRequest reports whether all Sentinels should be polled now, and clears the request.
-func (m *stateMachine) takePollRequest() bool {
-	want := m.wantPoll
-	if want {
-		m.wantPoll, m.polledAt = false, m.now
-	}
-	return want
 }
 
 // nextTick returns the next time at which a timeout may change the state, or zero if there is none.
@@ -370,9 +319,6 @@ func (m *stateMachine) nextTick() time.Time {
 	if m.isFailoverPending() {
 		consider(m.polledAt.Add(failoverPollInterval))
 	}
-	if d, at := m.nextDemotion(); d.oldMaster != "" {
-		consider(at)
-	}
 	for _, s := range m.sentinels {
 		consider(s.report.receivedAt.Add(m.opts.maxReportAge()))
 	}
@@ -386,29 +332,6 @@ func (m *stateMachine) nextTick() time.Time {
 	return first
 }
 
-// nextProbe returns which node to probe next, and when. addr is "" if there is none.
-func (m *stateMachine) nextProbe() (addr string, at time.Time) {
-	interval := probeRetryInterval
-	if f := m.activeFence(); f != nil && f.candidate != "" {
-		if f.promotedAt.IsZero() || m.opts.release == config.Promoted {
-			interval = promotionProbeInterval
-		}
-		return f.candidate, m.probes[f.candidate].startedAt.Add(interval)
-	}
-	if m.view.State == Serving || m.view.State == Fenced {
-		interval = m.replicaProbeInterval()
-		switch t := m.tallySentinels(); {
-		case len(t.reachable) < t.quorum:
-			interval = min(interval, noQuorumProbeInterval)
-		case t.responsive < t.quorum:
-			interval = probeRetryInterval
-		}
-	}
-	if !m.suspectedAt.IsZero() {
-		interval = min(interval, minProbeInterval)
-	}
-	if m.probeRequestedAt.After(m.probes[m.addr].startedAt) {
-		interval = promotionProbeInterval
-	}
-	return m.addr, m.probes[m.addr].startedAt.Add(interval)
-}
+// overdueDivisor divides the timeout to give the time after which a Sentinel's reply is overdue. A
+// reply normally takes a millisecond or two.
+const overdueDivisor = 4

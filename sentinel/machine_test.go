@@ -30,9 +30,9 @@ func TestPollStartedBeforeAbortDoesNotFence(t *testing.T) {
 	}
 	poll := s.m.sentinels["s1"].report
 	poll.startedAt = s.now.Add(time.Millisecond)
-	s.m.handleEvent(s.now.Add(2*time.Millisecond), event{via: "s1", id: "s1", receivedAt: s.now.Add(2 * time.Millisecond), kind: "-failover-abort-no-good-slave"})
+	s.m.step(s.now.Add(2*time.Millisecond), event{via: "s1", id: "s1", receivedAt: s.now.Add(2 * time.Millisecond), kind: "-failover-abort-no-good-slave"})
 	poll.receivedAt = s.now.Add(3 * time.Millisecond)
-	s.m.handleReport(poll.receivedAt, poll)
+	s.m.step(poll.receivedAt, poll)
 	if !s.m.view.Serving() {
 		t.Errorf("View = %+v, want Serving", s.m.view)
 	}
@@ -135,7 +135,7 @@ func runInputs(t *testing.T, data []byte) {
 	for i := range c.sentinels {
 		members = append(members, member{addr: fmt.Sprintf("s%d", i), configured: true})
 	}
-	c.m.setMembers(c.now, members)
+	c.m.step(c.now, memberList(members))
 	for len(in) > 0 && !t.Failed() {
 		c.now = c.now.Add([]time.Duration{0, 1, 5, 50, 300, 900, 2500, 6000}[in.intN(8)] * time.Millisecond)
 		c.feedInput(&in)
@@ -161,11 +161,11 @@ func (c *invariantChecker) feedInput(in *fuzzInput) {
 		}
 		c.manualFence = fence
 		c.logf("manual fence %+v", fence)
-		c.m.setManualFence(c.now, fence)
+		c.m.step(c.now, fence)
 	case 8:
 		c.overdue[id] = true
 		c.logf("%s is overdue", id)
-		c.m.handleMissedPoll(c.now, id, c.now)
+		c.m.step(c.now, missedPoll{id, c.now})
 	case 0, 1, 2:
 		c.feedReport(in, id, node)
 	case 3, 4:
@@ -184,7 +184,7 @@ func (c *invariantChecker) feedInput(in *fuzzInput) {
 			c.manualFence = manualFence{}
 		}
 		c.logf("event %s %s %s %d", id, e.kind, node, e.epoch)
-		c.m.handleEvent(c.now, e)
+		c.m.step(c.now, e)
 		if failoverEpoch := c.m.sentinels[id].failoverEpoch; isPromotionImminent(e.failoverState()) && e.node != c.m.addr && (failoverEpoch == 0 || failoverEpoch > c.m.epoch) {
 			if c.m.view.Serving() {
 				c.t.Errorf("still serving after %s", e.kind)
@@ -197,12 +197,12 @@ func (c *invariantChecker) feedInput(in *fuzzInput) {
 				out.err = errors.New("refused")
 			}
 			c.logf("demotion %+v", out)
-			c.m.handleDemotion(c.now, out)
+			c.m.step(c.now, out)
 			return
 		}
 		c.logf("doubt")
-		c.m.handleDoubt(c.now, c.m.view.Seq)
-		c.m.tick(c.now)
+		c.m.step(c.now, suspicion{c.m.view.Seq})
+		c.m.step(c.now, tickInput{})
 	}
 }
 
@@ -247,7 +247,7 @@ func (c *invariantChecker) feedReport(in *fuzzInput, id, node string) {
 		}
 	}
 	c.logf("report %+v", r)
-	c.m.handleReport(c.now, r)
+	c.m.step(c.now, r)
 }
 
 // feedProbe supplies a probe result, usually for the node that the state machine has requested.
@@ -265,7 +265,7 @@ func (c *invariantChecker) feedProbe(in *fuzzInput) {
 	}
 	c.lastProbe[addr] = p
 	c.logf("probe %s %s", addr, status)
-	c.m.handleProbe(c.now, p)
+	c.m.step(c.now, p)
 }
 
 func (c *invariantChecker) logf(format string, args ...any) {
@@ -411,6 +411,19 @@ func (c *invariantChecker) checkServing(v, last View) {
 		otherVotes, _ := c.votes(r.addr, r.epoch, false)
 		if c.now.Equal(r.receivedAt) && !r.unknownMaster && r.epoch == v.Epoch && c.m.epoch == v.Epoch && r.addr != v.Master && epochVotes < majority && last.Epoch == v.Epoch {
 			c.t.Errorf("serving %s with %d votes although %s has %d in the same epoch", v.Master, epochVotes, r.addr, otherVotes)
+		}
+	}
+}
+
+// A master that fails its probe while it is being verified is logged as a warning.
+func TestUnreachableMasterLogsWarning(t *testing.T) {
+	for _, status := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
+		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
+		m.addr = "a"
+		m.updateState()
+		m.handleProbe(probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: status, reason: "probe failed"})
+		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "probe failed" {
+			t.Errorf("%s: %+v", status, m.logQueue)
 		}
 	}
 }

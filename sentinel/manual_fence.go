@@ -1,41 +1,12 @@
 package sentinel
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 )
-
-// manualFence stops all writes to a master while a switchover is being prepared. It expires
-// automatically if it is not removed.
-type manualFence struct {
-	addr      string // the fence applies only while this node is master
-	deadline  time.Time
-	alertOnly bool // notify clients, but do not hold commands yet
-}
-
-// manualFenceReason returns the reason for the View if a manual fence is holding commands, or "".
-func (m *stateMachine) manualFenceReason() string {
-	if m.manualFence.alertOnly || m.manualFence.addr == "" || m.manualFence.addr != m.addr || !m.now.Before(m.manualFence.deadline) {
-		return ""
-	}
-	return "a switchover was requested"
-}
-
-// isFencedBySwitchover reports whether the master is fenced only as part of a requested switchover:
-// by its manual fence, or by the failover that it has started.
-func (m *stateMachine) isFencedBySwitchover() bool {
-	reason := m.manualFenceReason()
-	return reason != "" && (m.reason == reason || m.activeFence() != nil)
-}
-
-// expireManualFence removes the manual fence if its deadline has passed.
-func (m *stateMachine) expireManualFence() {
-	if !m.manualFence.deadline.IsZero() && !m.now.Before(m.manualFence.deadline) {
-		m.manualFence = manualFence{}
-		m.queueLog(levelWarn, "switchover", "the switchover did not finish in time; returning to the old master if it still reports role:master")
-	}
-}
 
 // alertLeadTime is how long before a switchover holds commands the clients are notified. Clients
 // use a longer timeout for commands that they send after the notification.
@@ -44,10 +15,8 @@ const alertLeadTime = 50 * time.Millisecond
 // raiseAlert turns the Alert on for v's master and waits for alertLeadTime. The master is still
 // served. The Alert ends after duration, or when unfence is called.
 func (t *Tracker) raiseAlert(ctx context.Context, v *View, duration time.Duration) {
-	select {
-	case t.manualFences <- manualFence{addr: v.Master, deadline: time.Now().Add(duration), alertOnly: true}:
+	if t.send(ctx, manualFence{addr: v.Master, deadline: time.Now().Add(duration), alertOnly: true}) {
 		sleep(ctx, alertLeadTime, nil)
-	case <-ctx.Done():
 	}
 }
 
@@ -57,10 +26,8 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 	if t.View() != v || !v.Serving() {
 		return nil, fmt.Errorf("master %s is no longer available: %s", v.Master, t.View().Reason)
 	}
-	select {
-	case t.manualFences <- manualFence{addr: v.Master, deadline: time.Now().Add(duration)}:
-	case <-ctx.Done():
-		return nil, ctx.Err()
+	if !t.send(ctx, manualFence{addr: v.Master, deadline: time.Now().Add(duration)}) {
+		return nil, cmp.Or(ctx.Err(), errors.New("holdfast is stopping"))
 	}
 	for current := v; ; current = t.View() {
 		switch {
@@ -78,9 +45,4 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 }
 
 // unfence removes the manual fence. It does nothing if the tracker has stopped.
-func (t *Tracker) unfence() {
-	select {
-	case t.manualFences <- manualFence{}:
-	case <-t.done:
-	}
-}
+func (t *Tracker) unfence() { t.send(context.Background(), manualFence{}) }

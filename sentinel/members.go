@@ -249,3 +249,6 @@ func cloneMessage(a, b *sentinelState) string {
 	return fmt.Sprintf("Sentinels %s and %s have the same id (a copied sentinel.conf or image?), so the other Sentinels count them as one. "+
 		`Remove the line "sentinel myid" from the sentinel.conf of one of them and restart it`, min(a.addr, b.addr), max(a.addr, b.addr))
 }
+
+// maxSentinels limits the number of watched Sentinels, however many peers they list.
+const maxSentinels = 64

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"syscall"
 	"time"
 
@@ -12,16 +13,6 @@ import (
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
-
-// maxAttachedLag is how old a replica's last acknowledgement may be for it to count as attached.
-// Replicas acknowledge every second, but the master drops a lost one only after repl-timeout, a
-// minute by default.
-const maxAttachedLag = 3 * time.Second
-
-// maxResponsiveLag is the stricter limit for a replica to count as responsive. Redis reports the
-// lag in whole seconds, as the difference between two timestamps. A replica that acknowledges every
-// second shows 0 or 1, or briefly 2 if it is slightly late.
-const maxResponsiveLag = time.Second
 
 // prober queries and changes the roles of nodes.
 type prober struct {
@@ -112,4 +103,18 @@ func (p prober) queryReplication(ctx context.Context, addr string) (probeResult,
 		return probeResult{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	return result, nil
+}
+
+// queryMinReplicas returns a master's min-replicas-to-write, given that it is set. It assumes 1 if
+// the master does not tell.
+func (p prober) queryMinReplicas(ctx context.Context, addr string) (n int) {
+	err := p.withConn(ctx, addr, func(c *node.Conn) error {
+		value, err := nodeinfo.ConfigGet(c, nameOn(c, minReplicasSetting))
+		n, _ = strconv.Atoi(value)
+		return err
+	})
+	if err != nil && !node.Refused(err) && !errors.Is(err, nodeinfo.ErrNoSetting) {
+		return 0 // the next probe asks again
+	}
+	return max(n, 1)
 }

@@ -130,16 +130,3 @@ func TestSentinelTLSErrorsNameConfigKey(t *testing.T) {
 		t.Error(text)
 	}
 }
-
-// A master that fails its probe while it is being verified is logged as a warning.
-func TestUnreachableMasterLogsWarning(t *testing.T) {
-	for _, status := range []probeStatus{statusConnFailed, statusTimeout, statusRoleUnknown} {
-		m := newStateMachine("mymaster", options{timeout: time.Second, pollInterval: time.Second}, time.Unix(1e9, 0))
-		m.addr = "a"
-		m.updateState()
-		m.handleProbe(m.now, probeResult{addr: "a", startedAt: m.now, finishedAt: m.now, status: status, reason: "probe failed"})
-		if len(m.logQueue) != 1 || !m.logQueue[0].warn || m.logQueue[0].text != "probe failed" {
-			t.Errorf("%s: %+v", status, m.logQueue)
-		}
-	}
-}

@@ -2,7 +2,6 @@ package sentinel
 
 import (
 	"context"
-	"fmt"
 	"net"
 	"strings"
 	"syscall"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/node"
 )
@@ -134,26 +132,5 @@ func TestProbeReturnsOnCancel(t *testing.T) {
 	case <-done:
 	case <-time.After(testTimeout):
 		t.Fatal("the probe did not return after it was cancelled")
-	}
-}
-
-func TestReplicasAndKeysAreCountedFromInfo(t *testing.T) {
-	info := make(map[string]string)
-	readInfo := func(text string) {
-		if err := node.Reply(fmt.Sprintf("$%d\r\n%s\r\n", len(text), text)).Info(info); err != nil {
-			t.Fatal(err)
-		}
-	}
-	readInfo("# Replication\r\nrole:master\r\nconnected_slaves:4\r\n" +
-		"slave0:ip=10.0.0.2,port=6379,state=online,offset=14,lag=0\r\n" +
-		"slave1:ip=10.0.0.3,port=6379,state=online,offset=14,lag=4\r\n" +
-		"slave2:ip=10.0.0.4,port=6379,state=wait_bgsave,offset=0,lag=0\r\n" +
-		"slave3:ip=fd00::5,port=6379,state=online,offset=14,lag=1,type=replica\r\n" + // Valkey's format
-		"slave4:ip=10.0.0.5,port=6379,state=online,offset=9,lag=2\r\nslave_priority:100\r\n")
-	readInfo("# Keyspace\ndb0:keys=3,expires=0,avg_ttl=0\ndb15:keys=4,expires=1,avg_ttl=9\ndbx\n")
-	readInfo("# Persistence\nloading:0\n")
-	var p probeResult
-	if p.setInfo("", nodeinfo.Parse(info)); p.attached != 3 || p.responsive != 2 || p.Keys != 7 {
-		t.Errorf("%d replicas attached, %d responsive and %d keys; want 3, 2 and 7", p.attached, p.responsive, p.Keys)
 	}
 }

@@ -16,9 +16,6 @@ const (
 	// forgetAfter is how long at most a discovered Sentinel is kept after the last other Sentinel
 	// listed it. Configured Sentinels are never dropped.
 	forgetAfter = 10 * time.Minute
-
-	// maxSentinels limits the number of watched Sentinels, however many peers they list.
-	maxSentinels = 64
 )
 
 // forgetSilentAfter returns how long a discovered Sentinel is kept while it neither replies nor is
@@ -95,7 +92,7 @@ func (r *registry) publish() {
 		return
 	}
 	for _, t := range r.g.trackers {
-		t.sendMembers(r.ctx, members)
+		t.send(r.ctx, memberList(members))
 	}
 	for _, s := range members {
 		w := r.entries[s.addr].watcher

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"holdfast/internal/nodeinfo"
@@ -16,53 +15,10 @@ import (
 // only if its INFO shows a replication id that the master has had, and a version that knows the
 // master's commands.
 
-// streamHistory contains the replication ids of a master and of the masters before it, oldest
-// first. A stream is the replication stream that one id identifies.
-type streamHistory struct {
-	ids     atomic.Pointer[[]uint64]
-	version atomic.Pointer[node.Version] // of the server that writes the latest stream
-}
-
-// maxStreams is the number of ids to remember. Each failover or restart adds one.
-const maxStreams = 32
-
-func (s *streamHistory) all() []uint64 {
-	if ids := s.ids.Load(); ids != nil {
-		return *ids
-	}
-	return nil
-}
-
-// update records the master's replication ids and version. Only the Tracker's goroutine calls it.
-func (s *streamHistory) update(m *stateMachine) {
-	version := m.verified.Version
-	if m.view.Serving() && m.verified.addr != m.view.Master {
-		version = node.Version{}
-	}
-	s.version.Store(&version)
-	switch {
-	case m.view.Serving() && (!m.view.Proven || m.verified.History.ID == ""):
-		s.ids.Store(nil) // the master's id may change without holdfast noticing
-	case m.lineageRefusal() != "":
-		s.add(m.lineage.Accepted.history()) // a replica of the refused master is refused too
-	default:
-		s.add(m.verified.History)
-	}
-}
-
-func (s *streamHistory) add(h nodeinfo.History) {
-	for _, id := range []uint64{nodeinfo.StreamID(h.PrevID), nodeinfo.StreamID(h.ID)} {
-		if ids := s.all(); id != 0 && !slices.Contains(ids, id) {
-			ids = append(slices.Clone(ids[max(len(ids)+1-maxStreams, 0):]), id)
-			s.ids.Store(&ids)
-		}
-	}
-}
-
 // HadStream reports whether the master has had either of two replication streams, each identified
 // by the first 16 hex digits of its id. It returns true while the master's ids are unknown.
 func (t *Tracker) HadStream(id, prevID uint64) bool {
-	ids := t.streams.all()
+	ids := t.snapshot.Load().streams.IDs
 	return len(ids) == 0 || slices.Contains(ids, id) || slices.Contains(ids, prevID)
 }
 
@@ -71,12 +27,7 @@ func (s *ReplicaSelector) HadStream(id, prevID uint64) bool { return s.tracker.H
 
 // MasterVersion returns the version of the master or, while there is none, of the last one. When it
 // changes, connections to replicas must pass CheckReplica again.
-func (t *Tracker) MasterVersion() node.Version {
-	if v := t.streams.version.Load(); v != nil {
-		return *v
-	}
-	return node.Version{}
-}
+func (t *Tracker) MasterVersion() node.Version { return t.snapshot.Load().streams.version }
 
 // MasterVersion calls [Tracker.MasterVersion] on the master's Tracker.
 func (s *ReplicaSelector) MasterVersion() node.Version { return s.tracker.MasterVersion() }
@@ -96,7 +47,7 @@ func (t *Tracker) checkDataset(d nodeinfo.Info) error {
 		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.Version, master)
 	case d.Loading:
 		return errors.New("is loading its data set")
-	case d.Empty, d.HasStream && d.NeverReplicated && len(t.streams.all()) == 0:
+	case d.Empty, d.HasStream && d.NeverReplicated && len(t.snapshot.Load().streams.IDs) == 0:
 		return errors.New("has no copy of the master's data yet")
 	case d.HasStream && !t.HadStream(nodeinfo.StreamID(d.History.ID), nodeinfo.StreamID(d.History.PrevID)):
 		return errors.New("has data that was not replicated from this master (no replication id in common)")
@@ -183,7 +134,7 @@ func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	// replicas.
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
-	if foreign && (!data.HasStream || len(s.tracker.streams.all()) == 0) {
+	if foreign && (!data.HasStream || len(s.tracker.snapshot.Load().streams.IDs) == 0) {
 		return fmt.Errorf("%s replicates from another master, %s", r.Address, r.Master)
 	}
 	return nil

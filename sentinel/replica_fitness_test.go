@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 )
 
@@ -13,8 +12,8 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
 	known, unknown := &Tracker{}, &Tracker{}
-	known.streams.add(nodeinfo.History{ID: id(old)})
-	known.streams.add(nodeinfo.History{ID: id(ours)})
+	known.snapshot.Store(&snapshot{streams: streamHistory{IDs: []uint64{nodeinfo.StreamID(id(old)), nodeinfo.StreamID(id(ours))}}})
+	unknown.snapshot.Store(new(snapshot))
 	for _, c := range []struct {
 		state                                 string
 		link, since, offset, id, id2, loading string
@@ -45,23 +44,10 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 // A refused login hides the run id, which must not be mistaken for a restart.
 func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 	v, master := &View{RunID: "a"}, &View{State: Serving}
-	if !keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
+	if !new(ReplicaSelector).keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
 		t.Error("keepsView = false after a refused login, want true")
 	}
-	if keepsView(v, probeResult{status: statusReplica, Info: nodeinfo.Info{RunID: "b"}}, true, master) {
+	if new(ReplicaSelector).keepsView(v, probeResult{status: statusReplica, Info: nodeinfo.Info{RunID: "b"}}, true, master) {
 		t.Error("keepsView = true after a restart, want false")
-	}
-}
-
-// With lineage: require, the replicas of a refused master are unfit too.
-func TestReplicaOfRefusedMasterIsUnfit(t *testing.T) {
-	before, empty := nodeinfo.History{ID: strings.Repeat("a", 40)}, nodeinfo.History{ID: strings.Repeat("b", 40)}
-	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{Info: nodeinfo.Info{History: empty}}}
-	m.lineage.Accepted.ID = before.ID
-	m.setBroken("restarted empty")
-	var tracker Tracker
-	tracker.streams.update(m)
-	if !tracker.HadStream(nodeinfo.StreamID(before.ID), 0) || tracker.HadStream(nodeinfo.StreamID(empty.ID), 0) {
-		t.Errorf("streams = %x, want only that of the accepted master", tracker.streams.all())
 	}
 }

@@ -36,6 +36,7 @@ type ReplicaSelector struct {
 	probedAt    time.Time            // when the last probe of the current replica finished
 	linkDown    bool                 // that probe found the link down
 	receivingAt time.Time            // when it last had a link, or no master to receive messages from
+	replicaOf   string               // the master of the replica in the current View
 	gaps        uint64               // see View.Gaps
 	inherited   string               // the predecessor's replica; "" once this process serves one
 
@@ -96,8 +97,9 @@ func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger)
 		probeErrors: map[string]string{}, rejections: make(chan doubtReport, 1), lastCheck: make(chan probeResult, 1)}
 	s.lastCheck <- probeResult{}
 	s.verified.Store(&verification{})
-	s.current.Store(&View{Name: name, Reason: "no replica is known yet", Since: time.Now(), superseded: make(chan struct{}), stats: new(atomic.Pointer[MasterStats])})
-	s.current.Load().stats.Store(new(MasterStats))
+	first := View{Name: name, Reason: "no replica is known yet", Since: time.Now()}
+	setReplicas(&first, nil)
+	publishView(&s.current, first, nil)
 	return s
 }
 
@@ -177,13 +179,13 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 	candidate := stats.Candidate // about to be promoted
 	all := slices.DeleteFunc(slices.Clone(master.Replicas()), func(r Replica) bool { return r.Address == master.Master || r.Address == candidate })
 	v := s.View()
-	v.stats.Store(&MasterStats{Replicas: all})
+	setReplicas(v, all)
 	now := time.Now() // fixed, so that each replica is probed at most once however slow the probes are
 	for ctx.Err() == nil {
 		r := s.bestReplica(all, master.Serving(), doubtReason != "", now)
 		if r == nil {
 			retried := s.View().State == Doubt && now.Sub(s.View().Since) >= avoidDuration // each replica has had a second probe
-			s.publish(View{State: Doubt, Reason: s.noReplicaReason(all), NoReplicaLeft: retried}, all)
+			s.publish(View{State: Doubt, Reason: s.noReplicaReason(all), NoReplicaLeft: retried}, "", all)
 			return
 		}
 		routine := r.Address == v.Master && doubtReason == ""
@@ -196,14 +198,14 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 		if fitnessErr == nil {
 			s.countGaps(ctx, p, master)
 		}
-		if routine && s.View() == v && v.Gaps == s.gaps && keepsView(v, p, fitnessErr == nil, master) {
+		if routine && s.View() == v && v.Gaps == s.gaps && s.keepsView(v, p, fitnessErr == nil, master) {
 			if fitnessErr == nil && v.Proven == (p.status == statusReplica) {
 				s.verified.Store(&verification{v.Seq, p.startedAt})
 			}
 			return
 		}
 		if fitnessErr == nil {
-			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.status == statusReplica, Reason: p.reason, replicaOf: p.Master}, all)
+			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.status == statusReplica, Reason: p.reason}, p.Master, all)
 			s.verified.Store(&verification{s.View().Seq, p.startedAt})
 			s.inherited = ""
 			delete(s.probeErrors, r.Address)
@@ -230,7 +232,7 @@ func (s *ReplicaSelector) probe(ctx context.Context, addr string, all []Replica)
 			return p
 		case now := <-ticker.C:
 			if current == s.tracker.View().Master || current == s.tracker.snapshot.Load().Candidate || now.Before(s.avoidUntil[current]) {
-				s.publish(View{State: Doubt, Reason: current + " can no longer serve, and " + addr + " has not replied yet"}, all)
+				s.publish(View{State: Doubt, Reason: current + " can no longer serve, and " + addr + " has not replied yet"}, "", all)
 			}
 		}
 	}
@@ -243,12 +245,12 @@ func (s *ReplicaSelector) avoid(addr, reason string) {
 
 // avoidOldMaster excludes the old master until the failover has ended on all Sentinels. A switchover
 // makes it a replica early, but disconnects its clients only then.
-func (s *ReplicaSelector) avoidOldMaster(master *View, stats *MasterStats) {
+func (s *ReplicaSelector) avoidOldMaster(master *View, stats *snapshot) {
 	changed := master.Master != s.master
 	if changed {
 		s.master, s.oldMaster, s.masterChangedAt = master.Master, s.master, time.Now()
 	}
-	unfinished := time.Since(s.masterChangedAt) < s.tracker.machine.opts.fenceTimeout && slices.ContainsFunc(stats.sentinels.reachable, func(r report) bool {
+	unfinished := time.Since(s.masterChangedAt) < s.tracker.opts.fenceTimeout && slices.ContainsFunc(stats.sentinels.reachable, func(r report) bool {
 		return r.failoverState != "" || r.addr != master.Master
 	})
 	if s.oldMaster != "" && (changed || unfinished) {
@@ -265,7 +267,7 @@ func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 		if r.Loading { // it does not reply while it flushes, so its probe may have timed out
 			return r.Address + " is loading its data set"
 		}
-		if reason := s.probeErrors[r.Address]; reason != "" && !r.isExcluded(&s.listener) {
+		if reason := s.probeErrors[r.Address]; reason != "" && !isExcluded(&r, &s.listener) {
 			return reason
 		}
 	}
@@ -284,13 +286,13 @@ func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
 
 // keepsView reports whether v stays unchanged after a routine probe, that is, one not triggered by
 // a doubt.
-func keepsView(v *View, p probeResult, fit bool, master *View) bool {
+func (s *ReplicaSelector) keepsView(v *View, p probeResult, fit bool, master *View) bool {
 	if p.RunID != v.RunID && p.RunID != "" && v.RunID != "" { // a refused login hides the run id, and must not move clients
 		return false
 	}
 	switch p.status {
 	case statusReplica:
-		return fit && (!v.Proven || p.Master == v.replicaOf) // otherwise publish would miss a change back to replicaOf
+		return fit && (!v.Proven || p.Master == s.replicaOf) // otherwise publish would miss a change back to replicaOf
 	case statusAuthRequired:
 		return fit
 	case statusMaster:
@@ -330,7 +332,7 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 		if r.Address == current && r.LinkUp {
 			s.linkedAt = now
 		}
-		if !r.isDown() && !r.isExcluded(&s.listener) && !now.Before(s.avoidUntil[r.Address]) && (best == nil || rank(r) > rank(best)) {
+		if !isDown(*r) && !isExcluded(r, &s.listener) && !now.Before(s.avoidUntil[r.Address]) && (best == nil || rank(r) > rank(best)) {
 			best = r
 		}
 	}
@@ -340,13 +342,13 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 // publish publishes v if it differs from the current View. A change of the replica's master counts
 // as a difference: Sentinel then closes all connections to the replica, and the new View keeps that
 // from being mistaken for a CLIENT KILL of one client.
-func (s *ReplicaSelector) publish(v View, replicas []Replica) {
+func (s *ReplicaSelector) publish(v View, replicaOf string, replicas []Replica) {
 	old := s.View()
 	if old.Serving() && !v.Serving() { // it may be loading a full copy, and is not probed for a while
 		s.gaps++
 	}
 	v.Gaps = s.gaps
-	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && old.replicaOf == v.replicaOf &&
+	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && s.replicaOf == replicaOf &&
 		old.NoReplicaLeft == v.NoReplicaLeft && old.Gaps == v.Gaps && (v.Serving() || old.Reason == v.Reason) {
 		return
 	}
@@ -354,10 +356,9 @@ func (s *ReplicaSelector) publish(v View, replicas []Replica) {
 	if old.State == Doubt && v.State == Doubt {
 		v.Since = old.Since // only the reason has changed
 	}
-	v.superseded, v.stats = make(chan struct{}), new(atomic.Pointer[MasterStats])
-	v.stats.Store(&MasterStats{Replicas: replicas})
-	s.current.Store(&v)
-	close(old.superseded)
+	s.replicaOf = replicaOf
+	setReplicas(&v, replicas)
+	publishView(&s.current, v, nil)
 	if v.Serving() && v.Master == old.Master && v.Gaps != old.Gaps {
 		s.log.Warn().Str("address", v.Master).Msg("the replica may have missed published messages; closing the subscribers of listeners with role: replica")
 		return
@@ -368,3 +369,6 @@ func (s *ReplicaSelector) publish(v View, replicas []Replica) {
 	}
 	s.log.Warn().Str("before", old.Master).Str("reason", v.Reason).Msg("no replica is available for listeners with role: replica")
 }
+
+// Recheck calls [Tracker.Recheck] on the master's Tracker.
+func (s *ReplicaSelector) Recheck() { s.tracker.Recheck() }

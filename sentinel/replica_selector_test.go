@@ -59,7 +59,7 @@ func TestBestReplicaKeepsCurrentUnlessClearlyWorse(t *testing.T) {
 		{"no replicas", nodeB, 0, true, false, nil, ""},
 	} {
 		s := newReplicaSelector(&Tracker{name: "mymaster"}, config.Listener{MaxLag: config.Lag{Time: config.Duration(10 * time.Second)}, Prefer: []config.AddressPattern{nearby}, SkipPriority0: true}, zerolog.Nop())
-		s.publish(View{State: Serving, Master: c.current}, nil)
+		s.publish(View{State: Serving, Master: c.current}, "", nil)
 		s.linkedAt = now.Add(-c.sinceLinked)
 		got := ""
 		if best := s.bestReplica(c.all, c.masterServed, c.doubted, now); best != nil {
@@ -83,8 +83,8 @@ func TestSelectorSkipsHungReplicas(t *testing.T) {
 			return probeResult{status: statusTimeout}
 		}
 		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
-		master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
-		master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
+		master := &View{State: Serving, Master: nodeA}
+		setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		if s.selectReplica(ctx, master, ""); ctx.Err() != nil || s.View().Serving() {
@@ -110,9 +110,9 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 			return probeResult{status: statusReplica}
 		}
 		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
-		master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
+		master := &View{State: Serving, Master: nodeA}
 		for _, linked := range []bool{true, true, false} {
-			master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}}})
+			setReplicas(master, []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}})
 			s.selectReplica(t.Context(), master, "")
 			status = role
 		}
@@ -135,8 +135,8 @@ func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 	}
 	tracker := newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop())
 	s = newReplicaSelector(tracker, config.Listener{}, zerolog.Nop())
-	master := &View{State: Serving, Master: nodeA, stats: new(atomic.Pointer[MasterStats])}
-	master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}}})
+	master := &View{State: Serving, Master: nodeA}
+	setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
 	s.selectReplica(t.Context(), master, "")
 
 	var done atomic.Bool
@@ -174,8 +174,8 @@ func TestSelectorNoticesEachChangeOfMaster(t *testing.T) {
 		failOver := func(to, doubtReason string) {
 			time.Sleep(replicaProbeInterval)
 			follows = to
-			master := &View{State: Serving, Master: to, stats: new(atomic.Pointer[MasterStats])}
-			master.stats.Store(&MasterStats{Replicas: []Replica{{Address: nodeB, LinkUp: true}}})
+			master := &View{State: Serving, Master: to}
+			setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}})
 			s.selectReplica(t.Context(), master, doubtReason)
 		}
 		failOver(nodeA, "")

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"maps"
 	"math"
-	"net"
 	"slices"
 	"strconv"
 	"time"
@@ -58,13 +57,13 @@ func (r *report) parseReplicas(list []map[string]string, resolve resolveFunc) {
 			LinkUp:    fields["master-link-status"] == "ok",
 			Lag:       -1,
 			Priority:  defaultPriority,
-			announced: net.JoinHostPort(fields["ip"], fields["port"]),
+			announced: nodeinfo.Name(fields["ip"], fields["port"]),
 		}
 		replica.Offset, _ = strconv.ParseInt(fields["slave-repl-offset"], 10, 64)
 		if n, err := strconv.Atoi(fields["slave-priority"]); err == nil {
 			replica.Priority = n
 		}
-		replica.RoleSince = parseRoleSince(fields)
+		replica.RoleSince = r.parseRoleSince(fields)
 		replica.infoAge = parseMillis(fields["info-refresh"])
 		replica.Refused = r.ineligibleReason(fields, replica.Priority)
 		// Until Sentinel has received an INFO from the replica, it reports role-reported as "slave"
@@ -225,16 +224,16 @@ func (m *stateMachine) currentReplicas() []Replica {
 
 // Fit reports whether clients of the listener may read from the replica: it is usable, the
 // Sentinels do not consider it down, and the listener does not exclude it.
-func (r *Replica) Fit(l *config.Listener) bool { return r.Usable() && !r.isDown() && !r.isExcluded(l) }
+func (r *Replica) Fit(l *config.Listener) bool { return r.Usable() && !isDown(*r) && !isExcluded(r, l) }
 
 // isExcluded reports whether the listener's max_lag or skip_priority_0 excludes the replica.
-func (r *Replica) isExcluded(l *config.Listener) bool {
+func isExcluded(r *Replica, l *config.Listener) bool {
 	return l.SkipPriority0 && r.Priority == 0 || !l.MaxLag.Allows(r.Lag, time.Duration(r.Behind*float64(time.Second)))
 }
 
 // isDown reports whether the Sentinels consider the replica down. It ignores the disconnected flag,
 // which all replicas have briefly after a failover while the Sentinels reconnect to them.
-func (r *Replica) isDown() bool { return nodeinfo.ParseFlags(r.Flags).Down }
+func isDown(r Replica) bool { return nodeinfo.ParseFlags(r.Flags).Down }
 
 // offsetMark is the master's replication offset at one point in time.
 type offsetMark struct {
@@ -280,3 +279,16 @@ func (m *stateMachine) timeBehind(offset int64) time.Duration {
 	}
 	return m.verified.finishedAt.Sub(m.offsetMarks[i].at)
 }
+
+// maxAttachedLag is how old a replica's last acknowledgement may be for it to count as attached.
+// Replicas acknowledge every second, but the master drops a lost one only after repl-timeout, a
+// minute by default.
+const maxAttachedLag = 3 * time.Second
+
+// maxResponsiveLag is the stricter limit for a replica to count as responsive. Redis reports the
+// lag in whole seconds, as the difference between two timestamps. A replica that acknowledges every
+// second shows 0 or 1, or briefly 2 if it is slightly late.
+const maxResponsiveLag = time.Second
+
+// announcedName returns host:port as the replica announces itself.
+func announcedName(r Replica) string { return r.announced }

@@ -1,7 +1,6 @@
 package sentinel
 
 import (
-	"net"
 	"slices"
 	"strconv"
 	"time"
@@ -80,7 +79,7 @@ func (r *report) parseMaster(fields map[string]string) {
 	if ms, err := strconv.ParseInt(fields["down-after-milliseconds"], 10, 64); err == nil {
 		r.downAfter = time.Duration(min(ms, int64(time.Hour/time.Millisecond))) * time.Millisecond
 	}
-	r.pings, r.roleSince = parsePingTimes(fields), parseRoleSince(fields)
+	r.pings, r.roleSince = parsePingTimes(fields), r.parseRoleSince(fields)
 	r.role, r.flags, r.failoverState = fields["role-reported"], fields["flags"], fields["failover-state"]
 	if r.failoverState == "none" {
 		r.failoverState = ""
@@ -88,12 +87,12 @@ func (r *report) parseMaster(fields map[string]string) {
 }
 
 // parseRoleSince returns when the Sentinel first saw a node in its role, or the zero time.
-func parseRoleSince(fields map[string]string) time.Time {
+func (r *report) parseRoleSince(fields map[string]string) time.Time {
 	ms, err := strconv.ParseUint(fields["role-reported-time"], 10, 40)
 	if err != nil {
 		return time.Time{}
 	}
-	return time.Now().Add(-time.Duration(ms) * time.Millisecond)
+	return r.receivedAt.Add(-time.Duration(ms) * time.Millisecond)
 }
 
 // parsePeers parses the reply to SENTINEL SENTINELS. The list is capped, because every Sentinel is
@@ -102,7 +101,7 @@ func (r *report) parsePeers(list []map[string]string, resolve resolveFunc) {
 	r.noPeers = len(list) == 0
 	for _, fields := range list[:min(len(list), maxSentinels)] {
 		if addr := resolve(fields["ip"], fields["port"]); addr != "" {
-			r.peers = append(r.peers, member{addr: addr, id: fields["runid"], announced: net.JoinHostPort(fields["ip"], fields["port"])})
+			r.peers = append(r.peers, member{addr: addr, id: fields["runid"], announced: nodeinfo.Name(fields["ip"], fields["port"])})
 		}
 		if nodeinfo.ParseFlags(fields["flags"]).Down {
 			r.downPeers = append(r.downPeers, fields["runid"])

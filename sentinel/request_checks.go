@@ -57,7 +57,7 @@ func (f failure) liveReplicas(t sentinelTally) (live []Replica) {
 	for _, r := range t.reachable {
 		for _, replica := range r.replicas {
 			isListed := slices.ContainsFunc(live, func(other Replica) bool { return other.Address == replica.Address })
-			if !isListed && replica.Address != f.master.addr && (!replica.isDown() || slices.Contains(f.data.Attached, replica.announced)) {
+			if !isListed && replica.Address != f.master.addr && (!isDown(replica) || slices.Contains(f.data.Attached, replica.announced)) {
 				live = append(live, replica)
 			}
 		}
@@ -193,7 +193,7 @@ func checkRanking(c clusterState, r report, best probeResult) error {
 	var eligible []Replica
 	for _, listed := range r.replicas {
 		p, ok := c.nodes[listed.Address]
-		if !ok || listed.isDown() {
+		if !ok || isDown(listed) {
 			continue
 		}
 		if listed.Offset != p.ReplicaOffset || listed.Priority != p.Priority {

@@ -2,6 +2,7 @@ package sentinel
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -86,3 +87,34 @@ func (m *stateMachine) mayBeRequested() bool {
 	}
 	return false
 }
+
+// restartWatch is what the state machine knows about a master that may restart, or just has.
+type restartWatch struct {
+	addr     string // "" if the master is not to be watched
+	baseline restartBaseline
+}
+
+// restartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
+// selected replica can copy the master until it is promoted.
+func (m *stateMachine) restartWatch(t sentinelTally) restartWatch {
+	if !m.opts.requestFailover || !m.outage.active && m.outdatedReason() == "" ||
+		slices.ContainsFunc(t.reachable, func(r report) bool { return r.downAfter < minDownAfterForPause }) {
+		return restartWatch{}
+	}
+	p, baseline := m.probes[m.addr], m.restartBaseline(m.addr)
+	restarting := (p.connRefused || p.status == statusLoading) && m.now.Sub(m.outage.Began) < maxRestartWatch
+	if len(baseline.replicas) == 0 || !restarting && !baseline.outdated {
+		return restartWatch{}
+	}
+	return restartWatch{m.addr, baseline}
+}
+
+const (
+	maxRestartWatch = time.Minute // after that, only the tracker's probes notice a restart
+
+	// restartPause is how long an outdated master is paused.
+	restartPause = 3 * time.Second
+	// minDownAfterForPause leaves time for the requested failover to be announced before the pause
+	// makes a Sentinel start another.
+	minDownAfterForPause = restartPause + announcementTime
+)

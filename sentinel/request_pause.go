@@ -3,7 +3,6 @@ package sentinel
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strconv"
 	"time"
 
@@ -14,36 +13,7 @@ import (
 // which it tries every second. holdfast therefore watches closely for the restart, and pauses a
 // master that has less data than a replica until that replica is promoted. The pause ends by itself.
 
-const (
-	restartProbeInterval = 5 * time.Millisecond
-	maxRestartWatch      = time.Minute // after that, only the tracker's probes notice a restart
-
-	restartPause = 3 * time.Second
-	// minDownAfterForPause leaves time for the requested failover to be announced before the pause
-	// makes a Sentinel start another.
-	minDownAfterForPause = restartPause + announcementTime
-)
-
-// restartWatch is what the state machine knows about a master that may restart, or just has.
-type restartWatch struct {
-	addr     string // "" if the master is not to be watched
-	baseline restartBaseline
-}
-
-// restartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
-// selected replica can copy the master until it is promoted.
-func (m *stateMachine) restartWatch(t sentinelTally) restartWatch {
-	if !m.opts.requestFailover || !m.outage.active && m.outdatedReason() == "" ||
-		slices.ContainsFunc(t.reachable, func(r report) bool { return r.downAfter < minDownAfterForPause }) {
-		return restartWatch{}
-	}
-	p, baseline := m.probes[m.addr], m.restartBaseline(m.addr)
-	restarting := (p.connRefused || p.status == statusLoading) && m.now.Sub(m.outage.Began) < maxRestartWatch
-	if len(baseline.replicas) == 0 || !restarting && !baseline.outdated {
-		return restartWatch{}
-	}
-	return restartWatch{m.addr, baseline}
-}
+const restartProbeInterval = 5 * time.Millisecond
 
 // pauseOutdatedMasters pauses each process that restarts with less data than a replica, once. It
 // returns when ctx is done.
@@ -60,7 +30,7 @@ func (r *requester) pauseOutdatedMasters(ctx context.Context) {
 		default:
 			// The tracker decides, and cannot probe the master itself once it is paused.
 			if p := r.t.probeAndCompare(ctx, w.addr, w.baseline); p.status == statusMaster {
-				r.t.sendProbe(ctx, p)
+				r.t.sendAndWait(ctx, p)
 			} else {
 				sleep(ctx, restartProbeInterval, nil)
 			}

@@ -1,6 +1,8 @@
 package sentinel
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -127,5 +129,16 @@ func TestDeadReplicaIsNotQueriedBeforePause(t *testing.T) {
 	m.sentinels["s"] = &sentinelState{report: report{via: "s", addr: "a", replicas: []Replica{{Address: "dead", Flags: "s_down,slave"}, {Address: "up", Flags: "slave"}}}}
 	if got := m.restartBaseline("a").replicas; len(got) != 1 || got[0].Address != "up" {
 		t.Errorf("replicas to query = %+v, want only the one that is up", got)
+	}
+}
+
+// With lineage: require, the replicas of a refused master are unfit too.
+func TestReplicaOfRefusedMasterIsUnfit(t *testing.T) {
+	before, empty := nodeinfo.History{ID: strings.Repeat("a", 40)}, nodeinfo.History{ID: strings.Repeat("b", 40)}
+	m := &stateMachine{opts: options{lineage: config.LineageRequire}, verified: probeResult{Info: nodeinfo.Info{History: empty}}}
+	m.lineage.Accepted.ID = before.ID
+	m.setBroken("restarted empty")
+	if m.updateStreams(); !slices.Equal(m.streams.IDs, []uint64{nodeinfo.StreamID(before.ID)}) {
+		t.Errorf("streams = %x, want only that of the accepted master", m.streams.IDs)
 	}
 }

@@ -59,6 +59,7 @@ type scenario struct {
 	t              *testing.T
 	opts           options
 	m              *stateMachine // created at the first line that has a time
+	last           output        // with the polls and logs of all steps since applyOutputs
 	start          time.Time
 	now            time.Time
 	out            strings.Builder
@@ -168,16 +169,16 @@ func (s *scenario) runCommand(words []string) {
 			}
 			members = append(members, member{addr: id, configured: configured})
 		}
-		s.m.setMembers(s.now, members)
+		s.step(memberList(members))
 	case words[0] == "doubt":
-		s.m.handleDoubt(s.now, s.m.view.Seq)
+		s.step(suspicion{s.m.view.Seq})
 	case words[0] == "manual-fence":
 		fence := manualFence{}
 		if words[1] != "off" {
 			ms, _ := strconv.Atoi(words[len(words)-1])
 			fence = manualFence{addr: s.m.addr, deadline: s.start.Add(time.Duration(ms) * time.Millisecond), alertOnly: words[1] == "alert"}
 		}
-		s.m.setManualFence(s.now, fence)
+		s.step(fence)
 	case words[0] == "history":
 		s.printHistory()
 	case words[0] == "wait":
@@ -187,7 +188,7 @@ func (s *scenario) runCommand(words []string) {
 		for _, fake := range s.sentinels {
 			fake.nextPollAt = s.now.Add(2 * latency)
 		}
-		s.m.tick(s.now)
+		s.step(tickInput{})
 	case words[0][0] == 's':
 		s.runSentinelCommand(words)
 	default:
@@ -237,7 +238,7 @@ func (s *scenario) runSentinelCommand(words []string) {
 		case "unknown-master":
 			fake.down, fake.report = false, report{unknownMaster: true}
 		case "event":
-			s.m.handleEvent(s.now, s.buildEvent(id, words[verb+1:]))
+			s.step(s.buildEvent(id, words[verb+1:]))
 			continue
 		case "reports":
 			fake.down, fake.report = false, s.parseReport(words[verb+1:])
@@ -259,19 +260,15 @@ func (s *scenario) advanceTo(end time.Time) {
 				due = t
 			}
 		}
-		consider(s.m.nextTick())
+		consider(s.last.wakeAt)
 		for _, fake := range s.sentinels {
 			consider(fake.nextPollAt)
 		}
 		if s.demoting != nil {
 			consider(s.demotionDoneAt)
-		} else if d, at := s.m.nextDemotion(); d.oldMaster != "" {
-			consider(at)
 		}
 		if s.probing != nil {
 			consider(s.probing.finishedAt)
-		} else if addr, at := s.m.nextProbe(); addr != "" {
-			consider(at)
 		}
 		if due.After(s.now) {
 			s.now = due
@@ -286,14 +283,14 @@ func (s *scenario) advanceTo(end time.Time) {
 
 // runDueEvents delivers the tick, polls, demotion result and probe result that are due now.
 func (s *scenario) runDueEvents() {
-	s.m.tick(s.now)
+	s.step(tickInput{})
 	for _, fake := range s.sentinels {
 		if fake.nextPollAt.IsZero() || fake.nextPollAt.After(s.now) {
 			continue
 		}
 		fake.nextPollAt = s.now.Add(s.opts.pollInterval)
 		if fake.down {
-			s.m.handleMissedPoll(s.now, fake.addr, s.now.Add(-latency))
+			s.step(missedPoll{fake.addr, s.now.Add(-latency)})
 			s.applyOutputs()
 			continue
 		}
@@ -302,18 +299,18 @@ func (s *scenario) runDueEvents() {
 			r.peers = s.defaultPeers(fake)
 		}
 		r.via, r.id, r.runID, r.startedAt, r.receivedAt = fake.addr, cmp.Or(r.id, fake.addr), "run of "+fake.addr, s.now.Add(-latency), s.now
-		s.m.handleReport(s.now, r)
+		s.step(r)
 		s.applyOutputs()
 	}
 	if s.demoting != nil && !s.demotionDoneAt.After(s.now) {
 		out := *s.demoting
 		s.demoting = nil
-		s.m.handleDemotion(s.now, out)
+		s.step(out)
 	}
 	if s.probing != nil && !s.probing.finishedAt.After(s.now) {
 		p := *s.probing
 		s.probing = nil
-		s.m.handleProbe(s.now, p)
+		s.step(p)
 	}
 }
 
@@ -330,42 +327,42 @@ func (s *scenario) defaultPeers(self *fakeSentinel) (peers []member) {
 
 // applyOutputs starts the work that the state machine requests, and prints its output.
 func (s *scenario) applyOutputs() {
-	if s.m.takePollRequest() {
+	if s.last.poll {
 		for _, fake := range s.sentinels {
 			if !fake.nextPollAt.IsZero() && fake.nextPollAt.After(s.now.Add(2*latency)) {
 				fake.nextPollAt = s.now.Add(2 * latency)
 			}
 		}
 	}
-	addr, at := s.m.nextProbe()
+	addr, at := s.job(probeMaster).addr, s.job(probeMaster).dueAt
 	if s.probing != nil && s.probing.addr != addr {
 		s.probing = nil // cancelled
 	}
 	if addr != "" && s.probing == nil && !at.After(s.now) {
 		s.startProbe(addr)
 	}
-	if d, at := s.m.nextDemotion(); d.oldMaster != "" && s.demoting == nil && !at.After(s.now) {
-		s.startDemotion(d)
+	if j := s.job(demoteOld); j.addr != "" && s.demoting == nil && !j.dueAt.After(s.now) {
+		s.startDemotion(j.demotion)
 	}
-	if on := !s.m.alertDeadline().IsZero(); s.printAlerts && on != s.alert {
+	if on := s.last.alert; s.printAlerts && on != s.alert {
 		s.alert = on
 		s.printf("alert %v", on)
 	}
-	if short := !s.m.shortAlertDeadline().IsZero(); s.printAlerts && short != s.shortAlert {
+	if short := s.last.shortAlert; s.printAlerts && short != s.shortAlert {
 		s.shortAlert = short
 		s.printf("short alert %v", short)
 	}
-	if v := s.m.view; v.Seq != s.seq {
+	if v := s.last.View; v.Seq != s.seq {
 		s.seq = v.Seq
 		s.printf("%s %s epoch %d: %s", v.State, v.Master, v.Epoch, v.Reason)
 	}
-	for _, n := range s.m.logQueue {
+	for _, n := range s.last.logs {
 		if !s.logged[n.String()] {
 			s.logged[n.String()] = true
 			s.printf("(%s)", n)
 		}
 	}
-	s.m.logQueue = nil
+	s.last.poll, s.last.logs = false, nil
 }
 
 // startDemotion simulates the demotion of an old master.
@@ -420,4 +417,20 @@ func (s *scenario) printHistory() {
 			s.abbreviate(f.From), s.abbreviate(f.To), f.Epoch, since(f.Doubted), since(f.Fenced), since(f.Selected),
 			since(f.Promoted), since(f.Switched), since(f.Served))
 	}
+}
+
+func (s *scenario) step(in input) {
+	out := s.m.step(s.now, in)
+	out.poll, out.logs = out.poll || s.last.poll, append(s.last.logs, out.logs...)
+	s.last = out
+}
+
+// job returns the wanted job of a kind, or the zero value.
+func (s *scenario) job(kind jobKind) job {
+	for _, j := range s.last.jobs {
+		if j.kind == kind {
+			return j
+		}
+	}
+	return job{}
 }

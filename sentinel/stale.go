@@ -32,7 +32,7 @@ func (s Stale) Mask(replicas []Replica) []Replica {
 	for i := range replicas {
 		r := &replicas[i]
 		// A Sentinel keeps reporting the last INFO of a replica that no longer replies.
-		staleInfo := s.List || r.isDown() || nodeinfo.ParseFlags(r.Flags).Disconnected
+		staleInfo := s.List || isDown(*r) || nodeinfo.ParseFlags(r.Flags).Disconnected
 		fromMaster := r.Lag >= 0
 		if s.Links || staleInfo && !fromMaster {
 			r.LinkUnknown, r.LinkUp, r.Loading, r.Sync = true, false, false, ""

@@ -141,11 +141,11 @@ func (w *watcher) dispatchEvent(ctx context.Context, id, channel, payload string
 	w.subscription.Store(&last)
 	if e.name != "" {
 		if t := w.group.trackers[e.name]; t != nil {
-			t.sendEvent(ctx, e)
+			t.sendAndWait(ctx, e)
 		}
 		return
 	}
 	for _, t := range w.group.trackers {
-		t.sendEvent(ctx, e)
+		t.sendAndWait(ctx, e)
 	}
 }

@@ -170,7 +170,7 @@ func (s *switchover) run(ctx context.Context) error {
 // fence holds all commands. First it lets open WATCH transactions finish, because their EXEC would
 // return null on the new master, which some libraries do not retry.
 func (s *switchover) fence(ctx context.Context) error {
-	duration := watchTimeout + drainTimeout + replicaSyncTimeout + s.t.machine.opts.fenceTimeout
+	duration := watchTimeout + drainTimeout + replicaSyncTimeout + s.t.opts.fenceTimeout
 	s.t.raiseAlert(ctx, s.oldView, duration)
 	if s.FinishWatches != nil {
 		watchCtx, cancel := context.WithTimeout(ctx, watchTimeout)
@@ -200,7 +200,7 @@ func (s *switchover) failOverLate(ctx context.Context) error {
 	if err := s.requestFailover(ctx); err != nil {
 		return err
 	}
-	return s.finishLate(ctx, time.Now().Add(s.t.machine.opts.fenceTimeout))
+	return s.finishLate(ctx, time.Now().Add(s.t.opts.fenceTimeout))
 }
 
 // finishLate waits for the new master, and then demotes the old one if its writers are fenced.

@@ -52,7 +52,7 @@ func (s *switchover) check(ctx context.Context) error {
 
 // checkSentinels checks that a quorum of Sentinels is reachable, that all agree with the View, that
 // none is leading a failover, and that one can run the failover and passes CKQUORUM.
-func (s *switchover) checkSentinels(ctx context.Context, st *MasterStats) error {
+func (s *switchover) checkSentinels(ctx context.Context, st *snapshot) error {
 	if st.SightedSentinels < st.NeededSentinels {
 		return errors.New(noQuorumReason(st.SightedSentinels, st.KnownSentinels, st.NeededSentinels, ""))
 	}
@@ -104,12 +104,12 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.Role)
 		case !candidate.LinkUp:
 			return fmt.Errorf("replica %s could be promoted, but its link to the master is down", r.Address)
-		case r.isSilent() && candidate.AppliedOffset() < s.master.AppliedOffset():
+		case isSilent(r) && candidate.AppliedOffset() < s.master.AppliedOffset():
 			return fmt.Errorf("replica %s could be promoted, but it has not acknowledged replication for several seconds", r.Address)
 		case s.master.AppliedOffset()-candidate.AppliedOffset() > maxSwitchoverLag:
 			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.AppliedOffset()-candidate.AppliedOffset(), maxSwitchoverLag)
 		}
-		candidate.announced = r.announced
+		candidate.announced = announcedName(r)
 		s.candidates = append(s.candidates, candidate)
 		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
 	}
@@ -139,7 +139,7 @@ func (s *switchover) awaitReplicasConnected(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
 	defer cancel()
 	isReconnecting := func(r Replica) bool {
-		if r.isDown() { // a short down-after-milliseconds ends before Sentinel reconnects
+		if isDown(r) { // a short down-after-milliseconds ends before Sentinel reconnects
 			return slices.ContainsFunc(s.oldView.Replicas(), func(known Replica) bool { return known.Address == r.Address && known.LinkUp })
 		}
 		return nodeinfo.ParseFlags(r.Flags).Disconnected

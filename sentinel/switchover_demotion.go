@@ -91,7 +91,7 @@ func (s *switchover) failOverEarly(ctx context.Context) error {
 	if err := s.requestFailover(ctx); err != nil {
 		return err
 	}
-	deadline := time.Now().Add(max(s.t.machine.opts.fenceTimeout, minAnnouncementTimeout))
+	deadline := time.Now().Add(max(s.t.opts.fenceTimeout, minAnnouncementTimeout))
 	if err := s.demoteOnSelection(ctx, c, deadline); err != nil {
 		s.LateDemotion = true
 		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)

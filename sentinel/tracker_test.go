@@ -54,7 +54,7 @@ func newTestTracker(t *testing.T) *testTracker {
 		cancel()
 		running.Wait()
 	})
-	tr.sendMembers(ctx, []member{{addr: "s1"}, {addr: "s2"}, {addr: "s3"}})
+	tr.send(ctx, memberList{{addr: "s1"}, {addr: "s2"}, {addr: "s3"}})
 	return tr
 }
 
@@ -65,7 +65,7 @@ func (tr *testTracker) setProbeFunc(f func(ctx context.Context, addr string) pro
 // reportAll sends the same report from all three Sentinels.
 func (tr *testTracker) reportAll(addr string, epoch uint64, flags string) {
 	for _, via := range []string{"s1", "s2", "s3"} {
-		tr.sendReport(context.Background(), report{
+		tr.send(context.Background(), report{
 			via: via, id: via, startedAt: time.Now(), receivedAt: time.Now(), addr: addr, epoch: epoch, quorum: 2, flags: flags,
 		})
 	}
@@ -83,11 +83,12 @@ func hangingProbe(ctx context.Context, _ string) probeStatus {
 // View.Since is the time of publication, however much earlier the state machine created the View.
 func TestViewSinceIsPublicationTime(t *testing.T) {
 	tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
-	tr.machine.view.Seq++
-	tr.machine.view.Since = time.Now().Add(-time.Hour)
+	s := *tr.snapshot.Load()
+	s.View.Seq++
+	s.View.Since = time.Now().Add(-time.Hour)
 	before := time.Now()
-	tr.publish()
-	if v := tr.View(); v.Seq != tr.machine.view.Seq || v.Since.Before(before) {
+	tr.publish(&s)
+	if v := tr.View(); v.Seq != s.View.Seq || v.Since.Before(before) {
 		t.Errorf("View %d has Since = %v, want at least %v", v.Seq, v.Since, before)
 	}
 }
@@ -96,20 +97,21 @@ func TestViewSinceIsPublicationTime(t *testing.T) {
 func TestOnlyUnrequestedFenceLogsWarning(t *testing.T) {
 	for level, requested := range map[string]bool{"info": true, "warn": false} {
 		var log strings.Builder
-		s := newScenario(t)
-		s.play("0 watch s1 s2 s3\n0 A replies master\n0 s1 s2 s3 reports A epoch 1 replicas B C\n10 wait")
-		tr := &Tracker{machine: s.m, log: zerolog.New(&log)}
-		steps := []string{"200 s1 event +elected-leader", "300 s1 event +selected-slave B"}
+		tr := newTracker("mymaster", options{fenceTimeout: time.Minute, pollInterval: time.Second, timeout: time.Second}, nil, nil, nil, zerolog.New(&log))
+		now := time.Now()
+		tr.machine.step(now, memberList{{addr: "s1"}})
+		tr.machine.step(now, report{via: "s1", id: "s1", startedAt: now, receivedAt: now, addr: nodeA, epoch: 1})
+		tr.publish(tr.machine.step(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster}).snapshot)
+		steps := []input{event{via: "s1", id: "s1", kind: "+elected-leader"}, event{via: "s1", id: "s1", kind: "+selected-slave", instanceType: "slave", node: nodeB}}
 		if requested {
-			steps = append([]string{"100 manual-fence until 5000"}, steps...)
+			steps = append([]input{manualFence{addr: nodeA, deadline: now.Add(time.Minute)}}, steps...)
 		}
 		for _, step := range steps {
-			before := s.m.view
-			s.play(step)
 			log.Reset()
-			tr.logViewChange(&before, &s.m.view)
+			s := tr.machine.step(now, step).snapshot
+			tr.logViewChange(tr.View(), &s.View, s)
 			if got := log.String(); !strings.Contains(got, `"level":"`+level+`"`) || !strings.Contains(got, "master is fenced") {
-				t.Errorf("after %q: log = %s, want a fence at level %s", step, got, level)
+				t.Errorf("after %+v: log = %s, want a fence at level %s", step, got, level)
 			}
 		}
 	}
@@ -294,7 +296,7 @@ func TestFailoverEventFencesImmediately(t *testing.T) {
 		<-time.After(1100 * time.Millisecond) // a probe is now in flight
 		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", resolve.New(nil, nil).Cached)
 		e.via, e.id, e.receivedAt = "s2", "s2", time.Now()
-		tr.sendEvent(t.Context(), e)
+		tr.sendAndWait(t.Context(), e)
 		synctest.Wait()
 		if v := tr.View(); v.State != Fenced || v.Master != nodeA {
 			t.Errorf("unexpected View %+v", v)

@@ -15,7 +15,7 @@ import (
 func (r *Replica) Usable() bool { return r.LinkUp && !r.Older }
 
 // isSilent reports whether the master still lists the replica as online, but no longer hears from it.
-func (r *Replica) isSilent() bool { return r.Sync == "online" && !r.LinkUp && !r.Loading }
+func isSilent(r Replica) bool { return r.Sync == "online" && !r.LinkUp && !r.Loading }
 
 // MaxSilence is how long a replica that acknowledges nothing stays usable.
 const MaxSilence = maxAttachedLag

@@ -89,12 +89,12 @@ func (m *stateMachine) classifyReplicas(set *ReplicaSet, replicas []Replica) (ac
 		switch {
 		case r.Older:
 			set.older = append(set.older, r.announced)
-		case r.Sync != "" || !r.isDown() && r.Role == "slave" && r.Master != "" && m.now.Sub(set.PromotedAt) < reconfigureTimeout:
+		case r.Sync != "" || !isDown(*r) && r.Role == "slave" && r.Master != "" && m.now.Sub(set.PromotedAt) < reconfigureTimeout:
 			set.Expected++
 		}
 		switch {
 		case m.hasMasterInfo():
-		case r.isDown():
+		case isDown(*r):
 			set.silent = append(set.silent, ReplicaAck{r.announced, anyOffset})
 		case r.Usable() && !nodeinfo.ParseFlags(r.Flags).Disconnected:
 			set.required = append(set.required, r.announced)
@@ -180,7 +180,7 @@ func bestPriority(names []string, replicas []Replica) (best int) {
 		switch i := slices.IndexFunc(replicas, func(r Replica) bool { return r.announced == name }); {
 		case i < 0:
 			best = min(best, defaultPriority)
-		case replicas[i].Priority > 0 && !replicas[i].isDown():
+		case replicas[i].Priority > 0 && !isDown(replicas[i]):
 			best = min(best, replicas[i].Priority)
 		}
 	}
@@ -196,7 +196,7 @@ func (m *stateMachine) wouldPrefer(rep report, addr string, priority int) bool {
 	}
 	// An offset in the stream of an earlier master can exceed that of this one.
 	otherStream := m.hasMasterInfo() && (r.Master != m.addr || !r.LinkUp) && rep.receivedAt.Add(-r.infoAge).Before(m.verified.startedAt)
-	return r.Priority < priority || r.Priority == priority && otherStream && r.Offset > max(m.verified.Offset, NoOffset)
+	return r.Priority < priority || r.Priority == priority && otherStream && r.Offset > max(m.verified.Offset, nodeinfo.NoOffset)
 }
 
 // haveSentinelsRepliedSince reports whether every responsive Sentinel, and at least a quorum, has
@@ -232,16 +232,3 @@ func (m *stateMachine) replicaProbeInterval() time.Duration {
 	}
 	return probeInterval
 }
-
-// Recheck probes the master and polls the Sentinels now, because a replica that the ReplicaSet
-// requires is gone. It does not block.
-func (t *Tracker) Recheck() {
-	select {
-	case t.probeRequests <- struct{}{}:
-	default:
-	}
-	t.poll()
-}
-
-// Recheck calls [Tracker.Recheck] on the master's Tracker.
-func (s *ReplicaSelector) Recheck() { s.tracker.Recheck() }

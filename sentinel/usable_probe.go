@@ -1,14 +1,10 @@
 package sentinel
 
 import (
-	"context"
-	"errors"
 	"maps"
 	"slices"
-	"strconv"
 	"time"
 
-	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -72,24 +68,3 @@ func (m *stateMachine) olderUnlistedNodes(replicas []Replica) (addrs []string) {
 
 // handleVersion records the result of a query that nextVersionQuery has asked for.
 func (m *stateMachine) handleVersion(v nodeVersion) { m.usable.versions[v.addr] = v }
-
-// runVersionQuery is the goroutine of one query. It returns when the node replies, the timeout
-// expires or ctx is done.
-func (t *Tracker) runVersionQuery(ctx context.Context, v nodeVersion) {
-	v.version = t.queryVersion(ctx, v.addr)
-	t.versionResults <- v
-}
-
-// queryMinReplicas returns a master's min-replicas-to-write, given that it is set. It assumes 1 if
-// the master does not tell.
-func (p prober) queryMinReplicas(ctx context.Context, addr string) (n int) {
-	err := p.withConn(ctx, addr, func(c *node.Conn) error {
-		value, err := nodeinfo.ConfigGet(c, nameOn(c, minReplicasSetting))
-		n, _ = strconv.Atoi(value)
-		return err
-	})
-	if err != nil && !node.Refused(err) && !errors.Is(err, nodeinfo.ErrNoSetting) {
-		return 0 // the next probe asks again
-	}
-	return max(n, 1)
-}

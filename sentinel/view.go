@@ -1,6 +1,7 @@
 package sentinel
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 )
@@ -65,8 +66,7 @@ type View struct {
 	// Gaps counts how often the subscribers of a ReplicaSelector's replica may have missed messages.
 	Gaps uint64
 
-	replicaOf  string   // in a View of a ReplicaSelector, the replica's master
-	verifier   *Tracker // set with failover.lineage: require or on_crash: request; see Verify
+	verifier   viewVerifier // may be nil
 	superseded chan struct{}
 	stats      *atomic.Pointer[MasterStats]
 }
@@ -97,4 +97,47 @@ func (v *View) Superseded() <-chan struct{} { return v.superseded }
 func (v *View) sameAs(other *View) bool {
 	return v.State == other.State && v.Epoch == other.Epoch && v.Master == other.Master && v.Proven == other.Proven && v.RunID == other.RunID &&
 		v.Promotion == other.Promotion && v.Overtaken.Equal(other.Overtaken)
+}
+
+// Deprecated: use [View.AttachedReplicas].
+func (v *View) Attached() int { return v.AttachedReplicas() }
+
+// Deprecated: use [View.MayHaveReplaced].
+func (v *View) Overtakes(w *View, now time.Time) bool { return v.MayHaveReplaced(w, now) }
+
+// Verify checks that a new connection to Master has reached the process that the View describes,
+// since a master can restart between two probes. With failover.lineage: require or
+// failover.on_crash: request, it waits up to limit for a new probe that leaves the View unchanged.
+// Otherwise it returns immediately. Concurrent calls share a probe. ctx should be cancelled when the
+// View is superseded.
+//
+// The new connection cannot be used for the check: its user may not be allowed to run INFO, or it
+// may be a tunnel.
+func (v *View) Verify(ctx context.Context, limit time.Duration) error {
+	if v.verifier == nil {
+		return nil
+	}
+	return v.verifier.Verify(ctx, v, limit)
+}
+
+// viewVerifier implements View.Verify.
+type viewVerifier interface {
+	Verify(ctx context.Context, v *View, limit time.Duration) error
+}
+
+// publishView stores a copy of v in current, and supersedes the View that was there, if any.
+func publishView(current *atomic.Pointer[View], v View, verifier viewVerifier) {
+	v.superseded, v.verifier = make(chan struct{}), verifier
+	if old := current.Swap(&v); old != nil {
+		close(old.superseded) // after the store, so that woken goroutines load the new View
+	}
+}
+
+// setReplicas sets the Replicas of a View that does not come from a stateMachine. The first call must
+// precede publishView.
+func setReplicas(v *View, replicas []Replica) {
+	if v.stats == nil {
+		v.stats = new(atomic.Pointer[MasterStats])
+	}
+	v.stats.Store(&MasterStats{Replicas: replicas})
 }

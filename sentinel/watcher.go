@@ -24,10 +24,6 @@ import (
 	"holdfast/sentinel/internal/resolve"
 )
 
-// overdueDivisor divides the timeout to give the time after which a Sentinel's reply is overdue. A
-// reply normally takes a millisecond or two.
-const overdueDivisor = 4
-
 // pollIntervalNoEvents is the poll interval for a Sentinel whose events are not received. A poll
 // must detect a failover between the leader's election and the promotion, which are at least 100 ms
 // apart.
@@ -265,7 +261,7 @@ func (m *masterReplies) parse(replies []node.Reply) error {
 // pollOnce polls the Sentinel in one round trip.
 func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id, listReplicas string) (*pollResult, error) {
 	result := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
-	overdue := time.AfterFunc(time.Duration(w.group.conf.Timeout)/overdueDivisor, func() {
+	overdue := time.AfterFunc(options{timeout: time.Duration(w.group.conf.Timeout)}.overdueAfter(), func() {
 		w.overdue.Store(true)
 		w.reportMissedPoll(ctx, result.startedAt)
 	})
@@ -319,7 +315,7 @@ func (w *watcher) dispatchPoll(ctx context.Context, result *pollResult, logLimit
 		}
 		peers = append(peers, r.peers...)
 		next.masters = append(next.masters, publicReport(m.name, r))
-		w.group.trackers[m.name].sendReport(ctx, r)
+		w.group.trackers[m.name].send(ctx, r)
 	}
 	if logLimit.Reset("lost"); !last.connected {
 		next.since = next.repliedAt
@@ -351,7 +347,7 @@ var errMasterChanged = errors.New("the master changed between two replies")
 func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *masterReplies) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(w.group.conf.Timeout))
 	defer cancel()
-	r := report{via: w.addr, id: result.id, runID: result.info["run_id"], startedAt: result.startedAt}
+	r := report{via: w.addr, id: result.id, runID: result.info["run_id"], startedAt: result.startedAt, receivedAt: time.Now()}
 	if m.unknownMaster {
 		r.unknownMaster = true
 		return r, unknownMasterError(m.name, result.info)
@@ -375,7 +371,7 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 	}
 	r.parseReplicas(m.replicas, toAddr)
 	for _, replica := range r.replicas {
-		if replica.isDown() || nodeinfo.ParseFlags(replica.Flags).Disconnected {
+		if isDown(replica) || nodeinfo.ParseFlags(replica.Flags).Disconnected {
 			w.group.resolver.Refresh(replica.Address)
 		}
 	}
@@ -388,7 +384,7 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 func (w *watcher) reportMissedPoll(ctx context.Context, startedAt time.Time) {
 	w.group.requestReview()
 	for _, t := range w.group.trackers {
-		t.sendMissedPoll(ctx, w.addr, startedAt)
+		t.send(ctx, missedPoll{via: w.addr, startedAt: startedAt})
 	}
 }
 

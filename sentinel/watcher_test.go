@@ -490,3 +490,11 @@ func TestEventFloodEndsSubscription(t *testing.T) {
 
 // sentinelErrors returns the poll error and the subscription error of a Sentinel.
 func sentinelErrors(s SentinelStats) string { return s.Error + s.EventError }
+
+func TestReportSaysSinceWhenTheNodeIsMaster(t *testing.T) {
+	r := report{receivedAt: time.Now()}
+	r.parseMaster(map[string]string{"role-reported-time": "3600000"})
+	if age := time.Since(publicReport("m", r).RoleSince); age.Round(time.Hour) != time.Hour {
+		t.Errorf("got %v, want an hour", age)
+	}
+}

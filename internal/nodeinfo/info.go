@@ -161,3 +161,6 @@ func parseLinks(fields map[string]string) (all []Link) {
 	}
 	return all
 }
+
+// Name returns an announced host and port as one string.
+func Name(host, port string) string { return net.JoinHostPort(host, port) }
