@@ -131,5 +131,5 @@ const catchUpPollInterval = 50 * time.Microsecond
 // isViewStale reports whether the View may be older than the available information.
 func (t *Tracker) isViewStale(now time.Time) bool {
 	s := t.snapshot.Load()
-	return t.hasPendingEvents() || s.View.Serving() && now.Sub(s.takenAt) > t.opts.stallThreshold()
+	return t.hasPendingEvents() || s.View.Serving() && now.Sub(s.TakenAt) > t.opts.StallThreshold()
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // Received data is pending until the reader calls Read again, and checking for it does not
@@ -64,7 +66,7 @@ func isTimeout(err error) bool {
 func TestCatchUpWaitsForPendingEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pending atomic.Bool
-		tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
+		tr := newTracker("mymaster", machine.Options{}, nil, nil, nil, zerolog.Nop())
 		tr.hasPendingEvents = pending.Load
 		timeCatchUp := func() time.Duration {
 			start := time.Now()
@@ -104,7 +106,7 @@ func TestViewIsStaleAfterProcessStall(t *testing.T) {
 		tr.hasPendingEvents = func() bool { return false }
 		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		if now := time.Now(); tr.isViewStale(now) || !tr.isViewStale(now.Add(tr.opts.stallThreshold()+time.Millisecond)) {
+		if now := time.Now(); tr.isViewStale(now) || !tr.isViewStale(now.Add(tr.opts.StallThreshold()+time.Millisecond)) {
 			t.Error("want isViewStale to be true only after stallThreshold")
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"holdfast/internal/testkit/redistest"
+	"holdfast/sentinel/internal/machine"
 )
 
 // A node that refuses the transaction is demoted without one, and stays a replica after a restart.
@@ -23,15 +24,15 @@ func TestDemotionWithoutTransaction(t *testing.T) {
 			mustDo(t, promoted, "REPLICAOF", "NO", "ONE")
 			mustDo(t, old, command...)
 			p := prober{nodes: testServers(), timeout: testTimeout}
-			out := p.demote(t.Context(), demotion{oldMaster: old.Addr, newMaster: promoted.Addr, announcedMaster: promoted.Addr, runID: p.probe(t.Context(), old.Addr).RunID})
-			if !out.demoted || out.saveErr != nil || (out.killErr != nil) != (name == "no CLIENT") {
+			out := p.demote(t.Context(), machine.Demotion{OldMaster: old.Addr, NewMaster: promoted.Addr, AnnouncedMaster: promoted.Addr, RunID: p.probe(t.Context(), old.Addr).RunID})
+			if !out.Demoted || out.SaveErr != nil || (out.KillErr != nil) != (name == "no CLIENT") {
 				t.Fatalf("demote = %+v, want a saved demotion", out)
 			}
 			if err := old.Restart(t.Context(), redistest.WipeData); err != nil {
 				t.Fatal(err)
 			}
 			if after := p.probe(t.Context(), old.Addr); after.Master != promoted.Addr {
-				t.Errorf("after a restart: %s", after.reason)
+				t.Errorf("after a restart: %s", after.Reason)
 			}
 		})
 	}

@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
+	"holdfast/sentinel/internal/machine"
 )
 
 // After a planned failover, holdfast demotes the old master as soon as all Sentinels agree, and
@@ -180,8 +181,8 @@ func TestDemoteSkipsReplicaAndReportsErrors(t *testing.T) {
 			n.Update(func(st *redistest.NodeState) { st.RunID = "r1" })
 			c.setup(n)
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
-			out := p.demote(t.Context(), demotion{oldMaster: n.Addr(), newMaster: replica.Addr(), announcedMaster: "10.0.0.9:6379", runID: "r1"})
-			if out.demoted != c.wantDemoted || (out.err != nil) != c.wantErr {
+			out := p.demote(t.Context(), machine.Demotion{OldMaster: n.Addr(), NewMaster: replica.Addr(), AnnouncedMaster: "10.0.0.9:6379", RunID: "r1"})
+			if out.Demoted != c.wantDemoted || (out.Err != nil) != c.wantErr {
 				t.Errorf("demote = %+v, want demoted %v, error %v", out, c.wantDemoted, c.wantErr)
 			}
 			if st := n.State(); st.Master == "10.0.0.9:6379" {

@@ -11,6 +11,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/sentinel/internal/machine"
 )
 
 // If CONFIG REWRITE fails, the node is still demoted, its subscribers are disconnected, and a
@@ -42,9 +43,9 @@ func TestDemotionWarnsIfConfigRewriteFails(t *testing.T) {
 			conf, fo := defaultConfig(nil)
 			conf.Timeout = config.Duration(testTimeout)
 			tracker := New(conf, fo, map[string]config.Login{"mymaster": {}}, config.ClientTLS{}, zerolog.New(&log)).Tracker("mymaster")
-			out := tracker.demote(t.Context(), demotion{oldMaster: old, newMaster: newMaster.Addr, announcedMaster: newMaster.Addr, runID: tracker.probe(t.Context(), old).RunID})
-			if after := tracker.probe(t.Context(), old); !out.demoted || out.err != nil || after.status != statusReplica {
-				t.Fatalf("demote = %+v, then probe = %s; want a demoted replica", out, after.reason)
+			out := tracker.demote(t.Context(), machine.Demotion{OldMaster: old, NewMaster: newMaster.Addr, AnnouncedMaster: newMaster.Addr, RunID: tracker.probe(t.Context(), old).RunID})
+			if after := tracker.probe(t.Context(), old); !out.Demoted || out.Err != nil || after.Status != machine.StatusReplica {
+				t.Fatalf("demote = %+v, then probe = %s; want a demoted replica", out, after.Reason)
 			}
 			if !strings.Contains(log.String(), "is not saved") || !strings.Contains(log.String(), reason) {
 				t.Fatalf("log = %q, want a warning that the demotion is not saved", &log)
@@ -76,6 +77,6 @@ func startWithoutConfigFile(t *testing.T, args []string) string {
 	}
 	t.Cleanup(process.Kill)
 	p := prober{nodes: testServers(), timeout: testTimeout}
-	eventually(t, "the server replies as master", func() bool { return p.probe(t.Context(), addr).status == statusMaster })
+	eventually(t, "the server replies as master", func() bool { return p.probe(t.Context(), addr).Status == machine.StatusMaster })
 	return addr
 }

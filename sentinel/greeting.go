@@ -1,6 +1,9 @@
 package sentinel
 
-import "holdfast/node"
+import (
+	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
+)
 
 // Greeting is the last reply of a master to the HELLO of a probe.
 type Greeting struct {
@@ -16,11 +19,11 @@ func (t *Tracker) Greeting() *Greeting { return t.greeting.Load() }
 func (s *ReplicaSelector) Greeting() *Greeting { return nil }
 
 // recordGreeting is called with the result of each of the Tracker's own probes.
-func (t *Tracker) recordGreeting(p probeResult) {
+func (t *Tracker) recordGreeting(p machine.Probe) {
 	switch {
-	case p.status == statusMaster && node.Reply(p.greeting).Role() == "master":
-		t.greeting.Store(&Greeting{p.greeting, t.prober.login.Password == ""})
-	case p.status == statusAuthRequired:
+	case p.Status == machine.StatusMaster && node.Reply(p.Greeting).Role() == "master":
+		t.greeting.Store(&Greeting{p.Greeting, t.prober.login.Password == ""})
+	case p.Status == machine.StatusAuthRequired:
 		t.greeting.Store(nil)
 	}
 }

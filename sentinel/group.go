@@ -14,6 +14,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 	"holdfast/sentinel/internal/resolve"
 )
 
@@ -75,22 +76,22 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 			g.tlsKeys[key] = keys
 		}
 	}
-	opts := options{
-		release: f.Release, fenceTimeout: time.Duration(f.FenceTimeout), requireQuorum: f.RequireQuorum, demoteOldMaster: f.DemoteOldMaster, lineage: f.Lineage,
-		requestFailover: f.OnCrash == config.OnCrashRequest, pollInterval: time.Duration(s.PollInterval), timeout: time.Duration(s.Timeout),
+	opts := machine.Options{
+		Release: f.Release, FenceTimeout: time.Duration(f.FenceTimeout), RequireQuorum: f.RequireQuorum, DemoteOldMaster: f.DemoteOldMaster, Lineage: f.Lineage,
+		RequestFailover: f.OnCrash == config.OnCrashRequest, PollInterval: time.Duration(s.PollInterval), Timeout: time.Duration(s.Timeout),
 	}
 	for name, login := range masters {
-		p := prober{nodes: g.nodes, login: login, timeout: opts.timeout}
-		probe := func(ctx context.Context, addr string) probeResult {
+		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout}
+		probe := func(ctx context.Context, addr string) machine.Probe {
 			result := p.probe(ctx, addr)
 			// If a replica replies at the master's address, the address may now belong to another
 			// node.
-			if status := result.status; status == statusTimeout || status == statusConnFailed || status == statusRoleUnknown || status == statusReplica && addr == g.trackers[name].View().Master {
+			if status := result.Status; status == machine.StatusTimeout || status == machine.StatusConnFailed || status == machine.StatusRoleUnknown || status == machine.StatusReplica && addr == g.trackers[name].View().Master {
 				resolver.Refresh(addr)
 			}
 			return result
 		}
-		demote := func(ctx context.Context, d demotion) demotionResult {
+		demote := func(ctx context.Context, d machine.Demotion) machine.DemotionResult {
 			result := p.demote(ctx, d)
 			warnUnsaved(result, g.trackers[name].log)
 			return result
@@ -99,7 +100,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		g.trackers[name].prober = p
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 		g.trackers[name].sentinelTLSError = g.sentinelTLSError
-		if opts.requestFailover {
+		if opts.RequestFailover {
 			g.requesters[name] = &requester{g: g, t: g.trackers[name]}
 		}
 	}
@@ -181,7 +182,7 @@ func (g *Group) Run(ctx context.Context) {
 	}
 	r := &registry{g: g, ctx: ctx, running: &running, startedAt: time.Now(), entries: make(map[string]*registryEntry)}
 	for _, addr := range g.conf.Addresses {
-		r.add(member{addr: addr}, true)
+		r.add(machine.Member{Addr: addr}, true)
 	}
 	for {
 		var retry <-chan time.Time
@@ -232,7 +233,7 @@ func (g *Group) Stats() Stats {
 func (g *Group) Lineages() map[string]Lineage {
 	all := make(map[string]Lineage)
 	for name, t := range g.trackers {
-		all[name] = t.snapshot.Load().lineage
+		all[name] = t.snapshot.Load().Lineage
 	}
 	return all
 }
@@ -241,7 +242,7 @@ func (g *Group) Lineages() map[string]Lineage {
 func (g *Group) InheritLineages(all map[string]Lineage) {
 	for name, l := range all {
 		if t := g.trackers[name]; t != nil {
-			t.snapshot.Store(t.machine.step(time.Now(), l).snapshot)
+			t.snapshot.Store(t.machine.Step(time.Now(), l).Snapshot)
 		}
 	}
 }

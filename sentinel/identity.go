@@ -5,6 +5,8 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // A Sentinel may be configured under several names and announced under yet another. A Sentinel that
@@ -56,7 +58,7 @@ func sortedByPreference(all []*watcher) []*watcher {
 		connected[w] = w.pollState.Load().connected
 	}
 	return slices.SortedStableFunc(slices.Values(all), func(poll, b *watcher) int {
-		return cmp.Or(trueFirst(connected[poll], connected[b]), trueFirst(poll.configured, b.configured))
+		return cmp.Or(machine.TrueFirst(connected[poll], connected[b]), machine.TrueFirst(poll.configured, b.configured))
 	})
 }
 

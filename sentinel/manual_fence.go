@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // alertLeadTime is how long before a switchover holds commands the clients are notified. Clients
@@ -15,7 +17,7 @@ const alertLeadTime = 50 * time.Millisecond
 // raiseAlert turns the Alert on for v's master and waits for alertLeadTime. The master is still
 // served. The Alert ends after duration, or when unfence is called.
 func (t *Tracker) raiseAlert(ctx context.Context, v *View, duration time.Duration) {
-	if t.send(ctx, manualFence{addr: v.Master, deadline: time.Now().Add(duration), alertOnly: true}) {
+	if t.send(ctx, machine.ManualFence{Addr: v.Master, Deadline: time.Now().Add(duration), AlertOnly: true}) {
 		sleep(ctx, alertLeadTime, nil)
 	}
 }
@@ -26,7 +28,7 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 	if t.View() != v || !v.Serving() {
 		return nil, fmt.Errorf("master %s is no longer available: %s", v.Master, t.View().Reason)
 	}
-	if !t.send(ctx, manualFence{addr: v.Master, deadline: time.Now().Add(duration)}) {
+	if !t.send(ctx, machine.ManualFence{Addr: v.Master, Deadline: time.Now().Add(duration)}) {
 		return nil, cmp.Or(ctx.Err(), errors.New("holdfast is stopping"))
 	}
 	for current := v; ; current = t.View() {
@@ -45,4 +47,4 @@ func (t *Tracker) fenceMaster(ctx context.Context, v *View, duration time.Durati
 }
 
 // unfence removes the manual fence. It does nothing if the tracker has stopped.
-func (t *Tracker) unfence() { t.send(context.Background(), manualFence{}) }
+func (t *Tracker) unfence() { t.send(context.Background(), machine.ManualFence{}) }

@@ -8,6 +8,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/redistest/oldserver"
+	"holdfast/sentinel/internal/machine"
 )
 
 func TestOldSentinelListsReplicas(t *testing.T) {
@@ -59,9 +60,9 @@ func TestOldNodeIsReconfigured(t *testing.T) {
 			mustDo(t, replica, "REPLICAOF", "NO", "ONE")
 			s.completeDemotion(replica.Addr)
 			if p := s.p.probe(ctx, addr); p.Master != replica.Addr {
-				t.Fatalf("after the demotion, %s", p.reason)
+				t.Fatalf("after the demotion, %s", p.Reason)
 			}
-			if err := s.undoDemotion(); s.p.probe(ctx, addr).status != statusMaster {
+			if err := s.undoDemotion(); s.p.probe(ctx, addr).Status != machine.StatusMaster {
 				t.Error(err)
 			}
 		})

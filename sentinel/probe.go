@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // prober queries and changes the roles of nodes.
@@ -28,43 +29,43 @@ func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) e
 
 // probe queries the role of a node on a new connection, using HELLO with the login and then INFO.
 // Each attempt is bounded by the timeout.
-func (p prober) probe(ctx context.Context, addr string) probeResult {
-	result := probeResult{addr: addr, startedAt: time.Now(), Info: nodeinfo.Info{Keys: -1}}
+func (p prober) probe(ctx context.Context, addr string) machine.Probe {
+	result := machine.Probe{Addr: addr, StartedAt: time.Now(), Info: nodeinfo.Info{Keys: -1}}
 	err := p.queryRole(ctx, &result)
 	if node.IsConnClosed(err) && node.Hint(err) != "" {
 		err = p.queryRole(ctx, &result) // retry to distinguish a TLS misconfiguration from a node that was just killed
 	}
 	switch {
-	case result.status != statusUnprobed:
+	case result.Status != machine.StatusUnprobed:
 	case node.Refused(err):
-		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("%s replied with an error instead of its role: %v", addr, err)
+		result.Status, result.Reason = machine.StatusRoleUnknown, fmt.Sprintf("%s replied with an error instead of its role: %v", addr, err)
 		switch {
 		case !node.LoginRefused(err):
 		case p.login == (config.Login{}):
-			result.status, result.reason = statusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
+			result.Status, result.Reason = machine.StatusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
 		default:
 			// Until the password file is updated, the clients' own logins verify the role, as if
 			// holdfast had no login.
-			result.loginRefused = true
-			result.status, result.reason = statusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
+			result.LoginRefused = true
+			result.Status, result.Reason = machine.StatusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
 		}
 	case node.IsUnreachable(err) || ctx.Err() != nil:
-		result.status, result.reason = statusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))
+		result.Status, result.Reason = machine.StatusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))
 	case node.IsTLSFailure(err):
-		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
+		result.Status, result.Reason = machine.StatusRoleUnknown, fmt.Sprintf("%s accepts connections, but its role cannot be queried: %v", addr, err)
 	case node.IsConnClosed(err):
-		result.status, result.reason = statusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
-		result.connRefused = errors.Is(err, syscall.ECONNREFUSED)
+		result.Status, result.Reason = machine.StatusConnFailed, fmt.Sprintf("%s is unreachable: %v", addr, err)
+		result.ConnRefused = errors.Is(err, syscall.ECONNREFUSED)
 	default:
-		result.status, result.reason = statusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
+		result.Status, result.Reason = machine.StatusRoleUnknown, fmt.Sprintf("cannot query the role of %s: %v", addr, err)
 	}
-	result.finishedAt = time.Now()
+	result.FinishedAt = time.Now()
 	return result
 }
 
 // queryRole connects to the node and fills in result.
-func (p prober) queryRole(ctx context.Context, result *probeResult) error {
-	return p.withConn(ctx, result.addr, func(c *node.Conn) error {
+func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
+	return p.withConn(ctx, result.Addr, func(c *node.Conn) error {
 		info, err := nodeinfo.Query(c, "server", "replication", "persistence", "keyspace")
 		if err != nil && !node.Refused(err) {
 			return err
@@ -74,15 +75,15 @@ func (p prober) queryRole(ctx context.Context, result *probeResult) error {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
 		info.Version = cmp.Or(info.Version, c.Greeting.Version())
-		result.setInfo(role, info)
-		result.greeting = c.Greeting
+		result.SetInfo(role, info)
+		result.Greeting = c.Greeting
 		return nil
 	})
 }
 
 // queryInfo reads sections of INFO on a new connection. After an error, nothing is known of the node.
-func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) (probeResult, error) {
-	result := probeResult{addr: addr, startedAt: time.Now(), Info: nodeinfo.Parse(nil)}
+func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) (machine.Probe, error) {
+	result := machine.Probe{Addr: addr, StartedAt: time.Now(), Info: nodeinfo.Parse(nil)}
 	err := p.withConn(ctx, addr, func(c *node.Conn) error {
 		info, err := nodeinfo.Query(c, sections...)
 		if err == nil {
@@ -94,13 +95,13 @@ func (p prober) queryInfo(ctx context.Context, addr string, sections ...string) 
 }
 
 // queryReplication queries a node's role and offset. Unlike probe, it requires INFO.
-func (p prober) queryReplication(ctx context.Context, addr string) (probeResult, error) {
+func (p prober) queryReplication(ctx context.Context, addr string) (machine.Probe, error) {
 	result, err := p.queryInfo(ctx, addr, "server", "replication", "stats")
 	if err == nil && !result.HasOffset {
 		err = errors.New("the reply contains no replication offset")
 	}
 	if err != nil {
-		return probeResult{}, fmt.Errorf("query %s: %w", addr, err)
+		return machine.Probe{}, fmt.Errorf("query %s: %w", addr, err)
 	}
 	return result, nil
 }

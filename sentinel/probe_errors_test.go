@@ -11,6 +11,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/pki"
+	"holdfast/sentinel/internal/machine"
 )
 
 // clientTLS returns a client TLS configuration that trusts ca.
@@ -72,19 +73,19 @@ func TestProbeExplainsTLSFailures(t *testing.T) {
 		name   string
 		useTLS bool
 		handle func(*net.TCPConn)
-		want   probeStatus
+		want   machine.Status
 		reason string
 	}{
-		{"closed before the handshake", true, func(*net.TCPConn) {}, statusRoleUnknown, "too many clients"},
-		{"reset before the handshake", true, reset, statusRoleUnknown, "too many clients"},
-		{"reset during the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, statusRoleUnknown, "too many clients"},
-		{"reset after the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, statusRoleUnknown, "another certificate"},
-		{"client certificate required", true, serve("server", tls.RequireAndVerifyClientCert), statusRoleUnknown, "certificate"},
-		{"expired certificate", true, serve("old", tls.NoClientCert), statusRoleUnknown, "is valid from"},
-		{"plaintext server that does not reply", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, statusTimeout, usesTLSHint},
-		{"plaintext server that replies with an error", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, statusRoleUnknown, usesTLSHint},
-		{"TLS server, plaintext client", false, serve("server", tls.NoClientCert), statusConnFailed, requiresTLSHint},
-		{"closed, plaintext client", false, func(*net.TCPConn) {}, statusConnFailed, requiresTLSHint},
+		{"closed before the handshake", true, func(*net.TCPConn) {}, machine.StatusRoleUnknown, "too many clients"},
+		{"reset before the handshake", true, reset, machine.StatusRoleUnknown, "too many clients"},
+		{"reset during the handshake", true, func(c *net.TCPConn) { c.Read(make([]byte, 1)); reset(c) }, machine.StatusRoleUnknown, "too many clients"},
+		{"reset after the handshake", true, func(c *net.TCPConn) { serve("server", tls.NoClientCert)(c); reset(c) }, machine.StatusRoleUnknown, "another certificate"},
+		{"client certificate required", true, serve("server", tls.RequireAndVerifyClientCert), machine.StatusRoleUnknown, "certificate"},
+		{"expired certificate", true, serve("old", tls.NoClientCert), machine.StatusRoleUnknown, "is valid from"},
+		{"plaintext server that does not reply", true, func(c *net.TCPConn) { io.Copy(io.Discard, c) }, machine.StatusTimeout, usesTLSHint},
+		{"plaintext server that replies with an error", true, func(c *net.TCPConn) { io.WriteString(c, "-ERR unknown command\r\n"); io.Copy(io.Discard, c) }, machine.StatusRoleUnknown, usesTLSHint},
+		{"TLS server, plaintext client", false, serve("server", tls.NoClientCert), machine.StatusConnFailed, requiresTLSHint},
+		{"closed, plaintext client", false, func(*net.TCPConn) {}, machine.StatusConnFailed, requiresTLSHint},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			p := prober{nodes: testServers(), timeout: 300 * time.Millisecond}
@@ -92,8 +93,8 @@ func TestProbeExplainsTLSFailures(t *testing.T) {
 				p.nodes.TLS = clientTLS(t, ca)
 			}
 			got := p.probe(t.Context(), serveTCP(t, c.handle))
-			if got.status != c.want || !strings.Contains(got.reason, c.reason) || strings.Contains(got.reason, "current time") {
-				t.Errorf("probe = %s, %q, want %s, %q", got.status, got.reason, c.want, c.reason)
+			if got.Status != c.want || !strings.Contains(got.Reason, c.reason) || strings.Contains(got.Reason, "current time") {
+				t.Errorf("probe = %s, %q, want %s, %q", got.Status, got.Reason, c.want, c.reason)
 			}
 		})
 	}
@@ -112,8 +113,8 @@ func TestProbeOfKilledNodeReportsConnectionRefused(t *testing.T) {
 		c.Close()
 	}()
 	p := prober{nodes: testServers(), timeout: time.Second}
-	if got := p.probe(t.Context(), ln.Addr().String()); got.status != statusConnFailed || !strings.HasSuffix(got.reason, "connection refused") {
-		t.Errorf("%s: %q", got.status, got.reason)
+	if got := p.probe(t.Context(), ln.Addr().String()); got.Status != machine.StatusConnFailed || !strings.HasSuffix(got.Reason, "connection refused") {
+		t.Errorf("%s: %q", got.Status, got.Reason)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/sentinel/internal/machine"
 )
 
 const (
@@ -22,14 +23,14 @@ const (
 // listed. By then every other Sentinel has been polled, and the trackers no longer count it; see
 // isVoter.
 func forgetSilentAfter(conf config.Sentinel) time.Duration {
-	return options{pollInterval: time.Duration(conf.PollInterval), timeout: time.Duration(conf.Timeout)}.maxReportAge()
+	return machine.Options{PollInterval: time.Duration(conf.PollInterval), Timeout: time.Duration(conf.Timeout)}.MaxReportAge()
 }
 
 // peerUpdate is what one poll revealed about a Sentinel's id and peers.
 type peerUpdate struct {
 	via   string
 	id    string
-	peers []member
+	peers []machine.Member
 }
 
 // registry is the list of watched Sentinels. Only Run's goroutine uses it.
@@ -39,12 +40,12 @@ type registry struct {
 	running   *sync.WaitGroup
 	startedAt time.Time
 	entries   map[string]*registryEntry // by address
-	members   []member                  // the list last sent to the trackers
+	members   []machine.Member          // the list last sent to the trackers
 }
 
 // registryEntry is one watched Sentinel.
 type registryEntry struct {
-	member
+	machine.Member
 	watcher   *watcher
 	stop      context.CancelFunc
 	listedAt  time.Time // when another Sentinel last listed it
@@ -54,23 +55,23 @@ type registryEntry struct {
 	redialledAt time.Time
 }
 
-func (r *registry) add(s member, configured bool) {
-	if r.entries[s.addr] != nil || len(r.entries) >= maxSentinels {
+func (r *registry) add(s machine.Member, configured bool) {
+	if r.entries[s.Addr] != nil || len(r.entries) >= machine.MaxSentinels {
 		return
 	}
 	ctx, stop := context.WithCancel(r.ctx)
-	w := newWatcher(r.g, s.addr, configured)
-	r.entries[s.addr] = &registryEntry{member: s, watcher: w, stop: stop, listedAt: time.Now()}
+	w := newWatcher(r.g, s.Addr, configured)
+	r.entries[s.Addr] = &registryEntry{Member: s, watcher: w, stop: stop, listedAt: time.Now()}
 	r.running.Go(func() { w.run(ctx) })
 	if !configured {
-		w.log.Info().Str("id", s.id).Msg("Sentinel discovered")
+		w.log.Info().Str("id", s.ID).Msg("Sentinel discovered")
 	}
 }
 
 func (r *registry) drop(e *registryEntry, reason string) {
 	e.stop()
-	delete(r.entries, e.addr)
-	e.watcher.log.Info().Str("id", e.id).Str("reason", reason).Msg("Sentinel no longer watched")
+	delete(r.entries, e.Addr)
+	e.watcher.log.Info().Str("id", e.ID).Str("reason", reason).Msg("Sentinel no longer watched")
 }
 
 // publish publishes the list of watchers, and sends the members to the trackers if they have
@@ -79,24 +80,24 @@ func (r *registry) publish() {
 	var watchers []*watcher
 	for _, addr := range slices.Sorted(maps.Keys(r.entries)) {
 		e := r.entries[addr]
-		id := e.id
+		id := e.ID
 		e.watcher.registryID.Store(&id)
 		watchers = append(watchers, e.watcher)
 	}
 	r.g.watchers.Store(&watchers)
-	var members []member
+	var members []machine.Member
 	for _, w := range withoutAliases(watchers) {
-		members = append(members, member{addr: w.addr, id: r.entries[w.addr].id, configured: w.configured})
+		members = append(members, machine.Member{Addr: w.addr, ID: r.entries[w.addr].ID, Configured: w.configured})
 	}
 	if slices.Equal(members, r.members) {
 		return
 	}
 	for _, t := range r.g.trackers {
-		t.send(r.ctx, memberList(members))
+		t.send(r.ctx, machine.Members(members))
 	}
 	for _, s := range members {
-		w := r.entries[s.addr].watcher
-		if w.pollState.Load().connected && !slices.ContainsFunc(r.members, func(old member) bool { return old.addr == s.addr }) {
+		w := r.entries[s.Addr].watcher
+		if w.pollState.Load().connected && !slices.ContainsFunc(r.members, func(old machine.Member) bool { return old.Addr == s.Addr }) {
 			w.pollNow() // the trackers have ignored its reports so far
 		}
 	}
@@ -109,13 +110,13 @@ func (r *registry) publish() {
 func (r *registry) refreshNames() (failing bool) {
 	for _, e := range r.entries {
 		oldTargets, poll := e.targets, e.watcher.pollState.Load()
-		e.targets = r.g.resolver.DialTargets(e.addr)
+		e.targets = r.g.resolver.DialTargets(e.Addr)
 		if e.watcher.isResponsive() || !poll.connected && !e.watcher.lastPollFailed() {
 			continue
 		}
-		failing = r.g.resolver.Refresh(e.addr) || failing
+		failing = r.g.resolver.Refresh(e.Addr) || failing
 		// A name may resolve differently each time, so give a new connection time to succeed.
-		if _, err := netip.ParseAddrPort(e.addr); err == nil || time.Since(e.redialledAt) < 2*time.Duration(r.g.conf.Timeout) {
+		if _, err := netip.ParseAddrPort(e.Addr); err == nil || time.Since(e.redialledAt) < 2*time.Duration(r.g.conf.Timeout) {
 			continue
 		}
 		if poll.connected && !slices.Contains(e.targets, poll.remote) || !poll.connected && !slices.Equal(oldTargets, e.targets) {
@@ -134,7 +135,7 @@ func (r *registry) applyPeerUpdate(update peerUpdate) {
 		return
 	}
 	now := time.Now()
-	from.id, from.repliedAt = update.id, now
+	from.ID, from.repliedAt = update.id, now
 	r.dropAliases(from)
 	for _, peer := range update.peers {
 		if e := r.find(peer); e != nil {
@@ -178,17 +179,17 @@ func (r *registry) dropUnlisted(now time.Time) {
 }
 
 // find returns the entry with the peer's address, or else a responsive entry with its id, or nil.
-func (r *registry) find(peer member) *registryEntry {
-	if e := r.entries[peer.addr]; e != nil {
-		if e.id = cmp.Or(e.id, peer.id); e.id != peer.id && e.id != e.addr {
+func (r *registry) find(peer machine.Member) *registryEntry {
+	if e := r.entries[peer.Addr]; e != nil {
+		if e.ID = cmp.Or(e.ID, peer.ID); e.ID != peer.ID && e.ID != e.Addr {
 			// Another Sentinel may have taken over the address that the peer's name resolved to.
-			r.g.resolver.Refresh(e.addr)
-			r.g.resolver.Refresh(peer.announced)
+			r.g.resolver.Refresh(e.Addr)
+			r.g.resolver.Refresh(peer.Announced)
 		}
 		return e
 	}
 	for _, e := range r.entries {
-		if peer.id != "" && e.id == peer.id && e.watcher.isResponsive() {
+		if peer.ID != "" && e.ID == peer.ID && e.watcher.isResponsive() {
 			return e
 		}
 	}
@@ -214,18 +215,18 @@ func (r *registry) canAddDiscovered(now time.Time) bool {
 // that Sentinel is configured it drops all of them, otherwise only those whose last poll failed.
 func (r *registry) dropAliases(replied *registryEntry) {
 	for _, e := range r.entries {
-		if e != replied && !e.watcher.configured && e.id == replied.id && (replied.watcher.configured || e.watcher.lastPollFailed()) {
-			r.drop(e, "the same Sentinel is watched at "+replied.addr)
+		if e != replied && !e.watcher.configured && e.ID == replied.ID && (replied.watcher.configured || e.watcher.lastPollFailed()) {
+			r.drop(e, "the same Sentinel is watched at "+replied.Addr)
 		}
 	}
 }
 
 // dropMoved drops a failing discovered Sentinel at an address that the peer's name resolved to
 // earlier. The Sentinel may have restarted with a different id.
-func (r *registry) dropMoved(peer member) {
+func (r *registry) dropMoved(peer machine.Member) {
 	for _, e := range r.entries {
-		if e.addr != peer.addr && !e.watcher.configured && e.announced == peer.announced && e.watcher.lastPollFailed() && r.entries[peer.addr] != nil {
-			r.drop(e, "it has moved to "+peer.addr)
+		if e.Addr != peer.Addr && !e.watcher.configured && e.Announced == peer.Announced && e.watcher.lastPollFailed() && r.entries[peer.Addr] != nil {
+			r.drop(e, "it has moved to "+peer.Addr)
 		}
 	}
 }

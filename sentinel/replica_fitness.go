@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // A replica serves reads even if it has no data, or the data of another master. It is fit for reads
@@ -18,7 +19,7 @@ import (
 // HadStream reports whether the master has had either of two replication streams, each identified
 // by the first 16 hex digits of its id. It returns true while the master's ids are unknown.
 func (t *Tracker) HadStream(id, prevID uint64) bool {
-	ids := t.snapshot.Load().streams.IDs
+	ids := t.snapshot.Load().Streams.IDs
 	return len(ids) == 0 || slices.Contains(ids, id) || slices.Contains(ids, prevID)
 }
 
@@ -27,7 +28,7 @@ func (s *ReplicaSelector) HadStream(id, prevID uint64) bool { return s.tracker.H
 
 // MasterVersion returns the version of the master or, while there is none, of the last one. When it
 // changes, connections to replicas must pass CheckReplica again.
-func (t *Tracker) MasterVersion() node.Version { return t.snapshot.Load().streams.version }
+func (t *Tracker) MasterVersion() node.Version { return t.snapshot.Load().Streams.Version }
 
 // MasterVersion calls [Tracker.MasterVersion] on the master's Tracker.
 func (s *ReplicaSelector) MasterVersion() node.Version { return s.tracker.MasterVersion() }
@@ -47,7 +48,7 @@ func (t *Tracker) checkDataset(d nodeinfo.Info) error {
 		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.Version, master)
 	case d.Loading:
 		return errors.New("is loading its data set")
-	case d.Empty, d.HasStream && d.NeverReplicated && len(t.snapshot.Load().streams.IDs) == 0:
+	case d.Empty, d.HasStream && d.NeverReplicated && len(t.snapshot.Load().Streams.IDs) == 0:
 		return errors.New("has no copy of the master's data yet")
 	case d.HasStream && !t.HadStream(nodeinfo.StreamID(d.History.ID), nodeinfo.StreamID(d.History.PrevID)):
 		return errors.New("has data that was not replicated from this master (no replication id in common)")
@@ -68,9 +69,9 @@ func (t *Tracker) CheckReplica(ctx context.Context, addr string, info map[string
 	return t.checkProbedDataset(t.probe(ctx, addr))
 }
 
-func (t *Tracker) checkProbedDataset(p probeResult) error {
-	if p.status == statusRoleUnknown || p.repliedAt().IsZero() {
-		return errors.New("cannot be checked: " + p.reason)
+func (t *Tracker) checkProbedDataset(p machine.Probe) error {
+	if p.Status == machine.StatusRoleUnknown || p.RepliedAt().IsZero() {
+		return errors.New("cannot be checked: " + p.Reason)
 	}
 	return t.checkDataset(p.Info)
 }
@@ -102,15 +103,15 @@ func (s *ReplicaSelector) checkByProbe(ctx context.Context, addr string) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	case p := <-s.lastCheck:
-		if p.addr != addr || !p.startedAt.After(connectedAt) {
+		if p.Addr != addr || !p.StartedAt.After(connectedAt) {
 			p = s.tracker.probe(ctx, addr)
 		}
 		err := s.tracker.checkProbedDataset(p)
-		if p.status == statusMaster { // a connection that is not logged in cannot see this itself
+		if p.Status == machine.StatusMaster { // a connection that is not logged in cannot see this itself
 			err = errors.New("reports role:master")
 		}
 		if ctx.Err() != nil {
-			p = probeResult{} // cancelled, so other callers must not reuse it
+			p = machine.Probe{} // cancelled, so other callers must not reuse it
 		}
 		s.lastCheck <- p
 		return err
@@ -119,9 +120,9 @@ func (s *ReplicaSelector) checkByProbe(ctx context.Context, addr string) error {
 
 // checkFitness returns an error if a probed replica must not serve. Where the probe lacks
 // information, it uses the Sentinels' latest report.
-func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) error {
-	if p.status != statusReplica && p.status != statusAuthRequired {
-		return errors.New(p.reason)
+func (s *ReplicaSelector) checkFitness(r *Replica, p machine.Probe, master *View) error {
+	if p.Status != machine.StatusReplica && p.Status != machine.StatusAuthRequired {
+		return errors.New(p.Reason)
 	}
 	data := p.Info
 	if !data.HasStream {
@@ -134,7 +135,7 @@ func (s *ReplicaSelector) checkFitness(r *Replica, p probeResult, master *View) 
 	// replicas.
 	foreign := r.LinkUp && r.Master != "" && r.Master != master.Master &&
 		!slices.ContainsFunc(master.Replicas(), func(o Replica) bool { return o.Address == r.Master })
-	if foreign && (!data.HasStream || len(s.tracker.snapshot.Load().streams.IDs) == 0) {
+	if foreign && (!data.HasStream || len(s.tracker.snapshot.Load().Streams.IDs) == 0) {
 		return fmt.Errorf("%s replicates from another master, %s", r.Address, r.Master)
 	}
 	return nil

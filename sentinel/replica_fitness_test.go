@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"holdfast/internal/nodeinfo"
+	"holdfast/sentinel/internal/machine"
 )
 
 // The cases use the INFO fields that Redis 7.0, 8.0, 8.8 and Valkey 9 report in each state.
@@ -12,8 +13,8 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 	const old, ours, other = "a", "b", "c"
 	id := func(digit string) string { return strings.Repeat(digit, 40) }
 	known, unknown := &Tracker{}, &Tracker{}
-	known.snapshot.Store(&snapshot{streams: streamHistory{IDs: []uint64{nodeinfo.StreamID(id(old)), nodeinfo.StreamID(id(ours))}}})
-	unknown.snapshot.Store(new(snapshot))
+	known.snapshot.Store(&machine.Snapshot{Streams: machine.StreamHistory{IDs: []uint64{nodeinfo.StreamID(id(old)), nodeinfo.StreamID(id(ours))}}})
+	unknown.snapshot.Store(new(machine.Snapshot))
 	for _, c := range []struct {
 		state                                 string
 		link, since, offset, id, id2, loading string
@@ -44,10 +45,10 @@ func TestReplicaFitnessIsDerivedFromInfo(t *testing.T) {
 // A refused login hides the run id, which must not be mistaken for a restart.
 func TestRefusedLoginKeepsTheReplica(t *testing.T) {
 	v, master := &View{RunID: "a"}, &View{State: Serving}
-	if !new(ReplicaSelector).keepsView(v, probeResult{status: statusAuthRequired}, true, master) {
+	if !new(ReplicaSelector).keepsView(v, machine.Probe{Status: machine.StatusAuthRequired}, true, master) {
 		t.Error("keepsView = false after a refused login, want true")
 	}
-	if new(ReplicaSelector).keepsView(v, probeResult{status: statusReplica, Info: nodeinfo.Info{RunID: "b"}}, true, master) {
+	if new(ReplicaSelector).keepsView(v, machine.Probe{Status: machine.StatusReplica, Info: nodeinfo.Info{RunID: "b"}}, true, master) {
 		t.Error("keepsView = true after a restart, want false")
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // A replica's subscribers get the messages in its replication stream. A partial resynchronization
@@ -23,28 +24,28 @@ type StreamPosition struct {
 
 // countGaps records the probe of a replica that serves, or is about to. A link that stays down counts
 // as a gap too, because subscribers cannot tell that from a channel without messages.
-func (s *ReplicaSelector) countGaps(ctx context.Context, p probeResult, master *View) {
+func (s *ReplicaSelector) countGaps(ctx context.Context, p machine.Probe, master *View) {
 	if !p.HasStream {
 		return
 	}
 	if !p.LinkDown || !master.Serving() || s.receivingAt.IsZero() {
-		s.receivingAt = p.startedAt
+		s.receivingAt = p.StartedAt
 	}
-	last := s.position.Swap(&StreamPosition{p.addr, p.History.ID, p.Offset, p.startedAt})
-	if last != nil && !s.continues(ctx, last, p) || p.startedAt.Sub(s.receivingAt) >= relinkTimeout {
-		s.gaps, s.receivingAt = s.gaps+1, p.startedAt
+	last := s.position.Swap(&StreamPosition{p.Addr, p.History.ID, p.Offset, p.StartedAt})
+	if last != nil && !s.continues(ctx, last, p) || p.StartedAt.Sub(s.receivingAt) >= relinkTimeout {
+		s.gaps, s.receivingAt = s.gaps+1, p.StartedAt
 	}
 }
 
 // continues reports whether the probed replica has applied every byte of the stream since last.
-func (s *ReplicaSelector) continues(ctx context.Context, last *StreamPosition, p probeResult) bool {
+func (s *ReplicaSelector) continues(ctx context.Context, last *StreamPosition, p machine.Probe) bool {
 	switch {
-	case p.addr != last.Replica || p.History.ID != last.Stream: // the end of the old master's stream may be lost
+	case p.Addr != last.Replica || p.History.ID != last.Stream: // the end of the old master's stream may be lost
 		return false
 	case p.Backlog.FirstOffset <= last.Offset+1:
 		return true
 	}
-	return p.Backlog.Full && s.linkPredates(ctx, p.addr, last.At)
+	return p.Backlog.Full && s.linkPredates(ctx, p.Addr, last.At)
 }
 
 var clientAge = regexp.MustCompile(` age=(\d+) `)

@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/sentinel/internal/machine"
 )
 
 // ReplicaSelector chooses the replica that serves the clients of listeners with role: replica. Its
@@ -26,8 +27,8 @@ type ReplicaSelector struct {
 	doubts   chan doubtReport
 	noAlert  *Alert
 
-	rejections chan doubtReport // a new connection found the replica unfit
-	lastCheck  chan probeResult // last result of checkByProbe; empty while it probes, so it also acts as a lock
+	rejections chan doubtReport   // a new connection found the replica unfit
+	lastCheck  chan machine.Probe // last result of checkByProbe; empty while it probes, so it also acts as a lock
 
 	// Only run uses these fields.
 	avoidUntil  map[string]time.Time // replicas that failed a probe
@@ -94,12 +95,12 @@ func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger)
 	name := tracker.name + "/replicas" // cannot collide with a master name
 	s := &ReplicaSelector{name: name, listener: l, tracker: tracker, log: log.With().Str("master", name).Logger(), doubts: make(chan doubtReport, 1),
 		noAlert: &Alert{superseded: make(chan struct{})}, avoidUntil: map[string]time.Time{},
-		probeErrors: map[string]string{}, rejections: make(chan doubtReport, 1), lastCheck: make(chan probeResult, 1)}
-	s.lastCheck <- probeResult{}
+		probeErrors: map[string]string{}, rejections: make(chan doubtReport, 1), lastCheck: make(chan machine.Probe, 1)}
+	s.lastCheck <- machine.Probe{}
 	s.verified.Store(&verification{})
 	first := View{Name: name, Reason: "no replica is known yet", Since: time.Now()}
-	setReplicas(&first, nil)
-	publishView(&s.current, first, nil)
+	machine.SetReplicas(&first, nil)
+	machine.PublishView(&s.current, first, nil)
 	return s
 }
 
@@ -179,7 +180,7 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 	candidate := stats.Candidate // about to be promoted
 	all := slices.DeleteFunc(slices.Clone(master.Replicas()), func(r Replica) bool { return r.Address == master.Master || r.Address == candidate })
 	v := s.View()
-	setReplicas(v, all)
+	machine.SetReplicas(v, all)
 	now := time.Now() // fixed, so that each replica is probed at most once however slow the probes are
 	for ctx.Err() == nil {
 		r := s.bestReplica(all, master.Serving(), doubtReason != "", now)
@@ -193,20 +194,20 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 			return
 		}
 		p := s.probe(ctx, r.Address, all)
-		s.probedAt, s.linkDown = p.finishedAt, p.LinkDown
+		s.probedAt, s.linkDown = p.FinishedAt, p.LinkDown
 		fitnessErr := s.checkFitness(r, p, master)
 		if fitnessErr == nil {
 			s.countGaps(ctx, p, master)
 		}
 		if routine && s.View() == v && v.Gaps == s.gaps && s.keepsView(v, p, fitnessErr == nil, master) {
-			if fitnessErr == nil && v.Proven == (p.status == statusReplica) {
-				s.verified.Store(&verification{v.Seq, p.startedAt})
+			if fitnessErr == nil && v.Proven == (p.Status == machine.StatusReplica) {
+				s.verified.Store(&verification{v.Seq, p.StartedAt})
 			}
 			return
 		}
 		if fitnessErr == nil {
-			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.status == statusReplica, Reason: p.reason}, p.Master, all)
-			s.verified.Store(&verification{s.View().Seq, p.startedAt})
+			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.Status == machine.StatusReplica, Reason: p.Reason}, p.Master, all)
+			s.verified.Store(&verification{s.View().Seq, p.StartedAt})
 			s.inherited = ""
 			delete(s.probeErrors, r.Address)
 			return
@@ -217,12 +218,12 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 
 // probe probes a replica. That can take sentinel.timeout, which is too long to leave clients on
 // another replica that has failed or is promoted.
-func (s *ReplicaSelector) probe(ctx context.Context, addr string, all []Replica) probeResult {
+func (s *ReplicaSelector) probe(ctx context.Context, addr string, all []Replica) machine.Probe {
 	current := s.View().Master
 	if current == "" || current == addr {
 		return s.tracker.probe(ctx, addr)
 	}
-	result := make(chan probeResult, 1)
+	result := make(chan machine.Probe, 1)
 	go func() { result <- s.tracker.probe(ctx, addr) }()
 	ticker := time.NewTicker(selectInterval)
 	defer ticker.Stop()
@@ -245,13 +246,13 @@ func (s *ReplicaSelector) avoid(addr, reason string) {
 
 // avoidOldMaster excludes the old master until the failover has ended on all Sentinels. A switchover
 // makes it a replica early, but disconnects its clients only then.
-func (s *ReplicaSelector) avoidOldMaster(master *View, stats *snapshot) {
+func (s *ReplicaSelector) avoidOldMaster(master *View, stats *machine.Snapshot) {
 	changed := master.Master != s.master
 	if changed {
 		s.master, s.oldMaster, s.masterChangedAt = master.Master, s.master, time.Now()
 	}
-	unfinished := time.Since(s.masterChangedAt) < s.tracker.opts.fenceTimeout && slices.ContainsFunc(stats.sentinels.reachable, func(r report) bool {
-		return r.failoverState != "" || r.addr != master.Master
+	unfinished := time.Since(s.masterChangedAt) < s.tracker.opts.FenceTimeout && slices.ContainsFunc(stats.Sentinels.Reachable, func(r machine.Report) bool {
+		return r.FailoverState != "" || r.Addr != master.Master
 	})
 	if s.oldMaster != "" && (changed || unfinished) {
 		s.avoid(s.oldMaster, s.oldMaster+" was the master until a moment ago")
@@ -267,7 +268,7 @@ func (s *ReplicaSelector) noReplicaReason(all []Replica) string {
 		if r.Loading { // it does not reply while it flushes, so its probe may have timed out
 			return r.Address + " is loading its data set"
 		}
-		if reason := s.probeErrors[r.Address]; reason != "" && !isExcluded(&r, &s.listener) {
+		if reason := s.probeErrors[r.Address]; reason != "" && !machine.IsExcluded(&r, &s.listener) {
 			return reason
 		}
 	}
@@ -286,20 +287,20 @@ func (s *ReplicaSelector) isProbeDue(r *Replica, now time.Time) bool {
 
 // keepsView reports whether v stays unchanged after a routine probe, that is, one not triggered by
 // a doubt.
-func (s *ReplicaSelector) keepsView(v *View, p probeResult, fit bool, master *View) bool {
+func (s *ReplicaSelector) keepsView(v *View, p machine.Probe, fit bool, master *View) bool {
 	if p.RunID != v.RunID && p.RunID != "" && v.RunID != "" { // a refused login hides the run id, and must not move clients
 		return false
 	}
-	switch p.status {
-	case statusReplica:
+	switch p.Status {
+	case machine.StatusReplica:
 		return fit && (!v.Proven || p.Master == s.replicaOf) // otherwise publish would miss a change back to replicaOf
-	case statusAuthRequired:
+	case machine.StatusAuthRequired:
 		return fit
-	case statusMaster:
+	case machine.StatusMaster:
 		// If another node is master, this replica was detached manually and accepts writes that
 		// will be lost.
 		return !master.Serving()
-	case statusLoading:
+	case machine.StatusLoading:
 		return false
 	}
 	return true // it may be busy with a slow command; the Sentinels decide whether it is down
@@ -332,7 +333,7 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 		if r.Address == current && r.LinkUp {
 			s.linkedAt = now
 		}
-		if !isDown(*r) && !isExcluded(r, &s.listener) && !now.Before(s.avoidUntil[r.Address]) && (best == nil || rank(r) > rank(best)) {
+		if !machine.IsDown(*r) && !machine.IsExcluded(r, &s.listener) && !now.Before(s.avoidUntil[r.Address]) && (best == nil || rank(r) > rank(best)) {
 			best = r
 		}
 	}
@@ -357,8 +358,8 @@ func (s *ReplicaSelector) publish(v View, replicaOf string, replicas []Replica) 
 		v.Since = old.Since // only the reason has changed
 	}
 	s.replicaOf = replicaOf
-	setReplicas(&v, replicas)
-	publishView(&s.current, v, nil)
+	machine.SetReplicas(&v, replicas)
+	machine.PublishView(&s.current, v, nil)
 	if v.Serving() && v.Master == old.Master && v.Gaps != old.Gaps {
 		s.log.Warn().Str("address", v.Master).Msg("the replica may have missed published messages; closing the subscribers of listeners with role: replica")
 		return

@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/suite"
+	"holdfast/sentinel/internal/machine"
 )
 
 const nodeC = "10.0.0.3:6379"
@@ -23,7 +24,7 @@ func TestBestReplicaKeepsCurrentUnlessClearlyWorse(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := func(addr string, change ...func(*Replica)) Replica {
-		r := Replica{Address: addr, Flags: "slave", LinkUp: true, Priority: defaultPriority}
+		r := Replica{Address: addr, Flags: "slave", LinkUp: true, Priority: machine.DefaultPriority}
 		for _, c := range change {
 			c(&r)
 		}
@@ -75,16 +76,16 @@ func TestBestReplicaKeepsCurrentUnlessClearlyWorse(t *testing.T) {
 func TestSelectorSkipsHungReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		responsive := false
-		probe := func(_ context.Context, addr string) probeResult {
+		probe := func(_ context.Context, addr string) machine.Probe {
 			if addr == nodeC && responsive {
-				return probeResult{status: statusReplica, startedAt: time.Now()}
+				return machine.Probe{Status: machine.StatusReplica, StartedAt: time.Now()}
 			}
 			time.Sleep(avoidDuration)
-			return probeResult{status: statusTimeout}
+			return machine.Probe{Status: machine.StatusTimeout}
 		}
-		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		s := newReplicaSelector(newTracker("mymaster", machine.Options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
 		master := &View{State: Serving, Master: nodeA}
-		setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
+		machine.SetReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		defer stop()
 		if s.selectReplica(ctx, master, ""); ctx.Err() != nil || s.View().Serving() {
@@ -101,18 +102,18 @@ func TestSelectorSkipsHungReplicas(t *testing.T) {
 // A replica that was manually made master accepts writes that will be lost, so it is dropped. One
 // that has only lost its link stays selected.
 func TestSelectorDropsDetachedReplica(t *testing.T) {
-	for role, want := range map[probeStatus]string{statusMaster: nodeC, statusReplica: nodeB, statusTimeout: nodeB} {
-		status := statusReplica
-		probe := func(_ context.Context, addr string) probeResult {
+	for role, want := range map[machine.Status]string{machine.StatusMaster: nodeC, machine.StatusReplica: nodeB, machine.StatusTimeout: nodeB} {
+		status := machine.StatusReplica
+		probe := func(_ context.Context, addr string) machine.Probe {
 			if addr == nodeB {
-				return probeResult{status: status}
+				return machine.Probe{Status: status}
 			}
-			return probeResult{status: statusReplica}
+			return machine.Probe{Status: machine.StatusReplica}
 		}
-		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		s := newReplicaSelector(newTracker("mymaster", machine.Options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
 		master := &View{State: Serving, Master: nodeA}
 		for _, linked := range []bool{true, true, false} {
-			setReplicas(master, []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}})
+			machine.SetReplicas(master, []Replica{{Address: nodeB, LinkUp: linked}, {Address: nodeC, LinkUp: true}})
 			s.selectReplica(t.Context(), master, "")
 			status = role
 		}
@@ -127,16 +128,16 @@ func TestSelectorDropsDetachedReplica(t *testing.T) {
 func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 	suite.Slow(t)
 	var s *ReplicaSelector
-	probe := func(_ context.Context, addr string) probeResult {
+	probe := func(_ context.Context, addr string) machine.Probe {
 		if addr == s.View().Master {
-			return probeResult{status: statusConnFailed}
+			return machine.Probe{Status: machine.StatusConnFailed}
 		}
-		return probeResult{status: statusReplica, startedAt: time.Now()}
+		return machine.Probe{Status: machine.StatusReplica, StartedAt: time.Now()}
 	}
-	tracker := newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop())
+	tracker := newTracker("mymaster", machine.Options{}, probe, nil, nil, zerolog.Nop())
 	s = newReplicaSelector(tracker, config.Listener{}, zerolog.Nop())
 	master := &View{State: Serving, Master: nodeA}
-	setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
+	machine.SetReplicas(master, []Replica{{Address: nodeB, LinkUp: true}, {Address: nodeC, LinkUp: true}})
 	s.selectReplica(t.Context(), master, "")
 
 	var done atomic.Bool
@@ -167,15 +168,15 @@ func TestVerifiedSinceAppliesOnlyToProbedReplica(t *testing.T) {
 func TestSelectorNoticesEachChangeOfMaster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		follows := nodeA
-		probe := func(context.Context, string) probeResult {
-			return probeResult{status: statusReplica, startedAt: time.Now(), Info: nodeinfo.Info{Master: follows}}
+		probe := func(context.Context, string) machine.Probe {
+			return machine.Probe{Status: machine.StatusReplica, StartedAt: time.Now(), Info: nodeinfo.Info{Master: follows}}
 		}
-		s := newReplicaSelector(newTracker("mymaster", options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
+		s := newReplicaSelector(newTracker("mymaster", machine.Options{}, probe, nil, nil, zerolog.Nop()), config.Listener{}, zerolog.Nop())
 		failOver := func(to, doubtReason string) {
 			time.Sleep(replicaProbeInterval)
 			follows = to
 			master := &View{State: Serving, Master: to}
-			setReplicas(master, []Replica{{Address: nodeB, LinkUp: true}})
+			machine.SetReplicas(master, []Replica{{Address: nodeB, LinkUp: true}})
 			s.selectReplica(t.Context(), master, doubtReason)
 		}
 		failOver(nodeA, "")

@@ -7,6 +7,7 @@ import (
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
+	"holdfast/sentinel/internal/machine"
 )
 
 // A View lists its master's replicas, with the link state and lag that the master reported within
@@ -25,7 +26,7 @@ func TestViewListsReplicasWithLinkStateAndLag(t *testing.T) {
 	eventually(t, "both replicas are linked and caught up", func() bool {
 		return !slices.ContainsFunc(c.Nodes[1:], func(n *redistest.Node) bool {
 			r := replica(n.Addr)
-			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != defaultPriority
+			return !r.LinkUp || r.Lag != 0 || r.Offset == 0 || r.Priority != machine.DefaultPriority
 		})
 	})
 	if err := frozen.Freeze(); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"holdfast/loglimit"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // With failover.on_crash: request, holdfast asks a Sentinel for a failover before
@@ -58,22 +59,22 @@ func (r *requester) fillStats(s *MasterStats) {
 // run requests failovers until ctx is done. It sends one request for each failure: a Sentinel whose
 // failover is aborted starts none of its own for twice failover-timeout.
 func (r *requester) run(ctx context.Context) {
-	var requested failureID
+	var requested machine.FailureID
 	for ctx.Err() == nil {
-		v, f := r.t.View(), r.t.snapshot.Load().failure
-		if f.kind == noFailure || f.failureID == requested {
+		v, f := r.t.View(), r.t.snapshot.Load().Failure
+		if f.Kind == machine.NoFailure || f.FailureID == requested {
 			r.waiting.Store(nil)
 			awaitChange(ctx, v)
 			continue
 		}
 		err := r.request(ctx, f)
 		if err == nil {
-			requested = f.failureID
+			requested = f.FailureID
 			continue
 		}
-		if ctx.Err() == nil && r.t.snapshot.Load().failure.failureID == f.failureID {
-			r.waiting.Store(&FailoverRequest{Cause: f.cause, Waiting: err.Error()})
-			r.logLimit.Event(time.Now(), "waiting", err.Error(), r.t.log.Warn()).Str("cause", f.cause).Str("reason", err.Error()).Msg("not requesting a failover yet")
+		if ctx.Err() == nil && r.t.snapshot.Load().Failure.FailureID == f.FailureID {
+			r.waiting.Store(&FailoverRequest{Cause: f.Cause, Waiting: err.Error()})
+			r.logLimit.Event(time.Now(), "waiting", err.Error(), r.t.log.Warn()).Str("cause", f.Cause).Str("reason", err.Error()).Msg("not requesting a failover yet")
 		}
 		delay := requestRetryInterval + rand.N(requestRetryInterval)
 		if node.Refused(err) {
@@ -98,12 +99,12 @@ func awaitChange(ctx context.Context, v *View) {
 
 // request asks a Sentinel for a failover if the checks pass. It returns nil if the request may have
 // been sent, and otherwise what holdfast is waiting for.
-func (r *requester) request(ctx context.Context, f failure) error {
+func (r *requester) request(ctx context.Context, f machine.Failure) error {
 	first, err := r.check(ctx, f) // without the lease, so that every holdfast can report what is missing
 	if err != nil {
 		return err
 	}
-	lease, err := r.takeLease(ctx, first.leaseReplica)
+	lease, err := r.takeLease(ctx, first.LeaseReplica)
 	if err != nil {
 		return err
 	}
@@ -113,10 +114,10 @@ func (r *requester) request(ctx context.Context, f failure) error {
 	if err != nil {
 		return err
 	}
-	if plan.leaseReplica != first.leaseReplica {
+	if plan.LeaseReplica != first.LeaseReplica {
 		return errors.New("the Sentinels' list of replicas has just changed")
 	}
-	if err := r.send(ctx, f, plan.sentinel, checkedAt); err != nil {
+	if err := r.send(ctx, f, plan.Sentinel, checkedAt); err != nil {
 		return err
 	}
 	_, _ = lease.Await(maxLeaseTime) // Sentinel closes the connection when it reconfigures the replica
@@ -124,31 +125,31 @@ func (r *requester) request(ctx context.Context, f failure) error {
 }
 
 // check queries the nodes and the Sentinels, and decides whether a failover is safe now.
-func (r *requester) check(ctx context.Context, f failure) (requestPlan, error) {
-	state := clusterState{nodes: r.probeNodes(ctx, f)}
-	state.sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
-	state.now = time.Now()
-	return f.plan(state)
+func (r *requester) check(ctx context.Context, f machine.Failure) (machine.RequestPlan, error) {
+	state := machine.ClusterState{Nodes: r.probeNodes(ctx, f)}
+	state.Sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
+	state.Now = time.Now()
+	return f.Plan(state)
 }
 
 // probeNodes probes the master and the replicas that are not known to be down.
-func (r *requester) probeNodes(ctx context.Context, f failure) map[string]probeResult {
-	addrs := []string{f.master.addr}
-	for _, replica := range f.liveReplicas(r.t.snapshot.Load().sentinels) {
+func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[string]machine.Probe {
+	addrs := []string{f.Master.Addr}
+	for _, replica := range f.LiveReplicas(r.t.snapshot.Load().Sentinels) {
 		addrs = append(addrs, replica.Address)
 	}
 	p := r.t.prober
 	p.timeout = min(p.timeout, checkTimeout)
-	results := make([]probeResult, min(len(addrs), 1+maxQueriedReplicas))
+	results := make([]machine.Probe, min(len(addrs), 1+maxQueriedReplicas))
 	var wg sync.WaitGroup
 	for i := range results {
 		wg.Go(func() { results[i] = p.probe(ctx, addrs[i]) })
 	}
 	wg.Wait()
-	nodes := make(map[string]probeResult)
+	nodes := make(map[string]machine.Probe)
 	for _, result := range results {
 		result.Master = r.g.resolver.CachedAddr(result.Master)
-		nodes[result.addr] = result
+		nodes[result.Addr] = result
 	}
 	return nodes
 }
@@ -177,13 +178,13 @@ func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, err
 }
 
 // send sends the request, unless the checks are too old by the time the Sentinel is connected.
-func (r *requester) send(ctx context.Context, f failure, sentinel string, checkedAt time.Time) error {
+func (r *requester) send(ctx context.Context, f machine.Failure, sentinel string, checkedAt time.Time) error {
 	c, err := r.g.sentinels.Connect(ctx, sentinel, r.g.conf.Login, queryTimeout)
 	if err != nil {
 		return fmt.Errorf("the Sentinel at %s is unreachable: %w", sentinel, err)
 	}
 	defer c.Close()
-	if time.Since(checkedAt) > maxCheckAge || r.t.snapshot.Load().failure.failureID != f.failureID {
+	if time.Since(checkedAt) > maxCheckAge || r.t.snapshot.Load().Failure.FailureID != f.FailureID {
 		return errors.New("the checks were out of date before the request could be sent")
 	}
 	at := time.Now()
@@ -191,10 +192,10 @@ func (r *requester) send(ctx context.Context, f failure, sentinel string, checke
 	if node.Refused(err) {
 		return fmt.Errorf("SENTINEL FAILOVER is refused by %s: %w", sentinel, err)
 	}
-	r.lastSent.Store(&FailoverRequest{Cause: f.cause, Sentinel: sentinel, At: at})
+	r.lastSent.Store(&FailoverRequest{Cause: f.Cause, Sentinel: sentinel, At: at})
 	r.waiting.Store(nil)
 	r.sent.Add(1)
 	r.logLimit.Reset("waiting")
-	r.t.log.Warn().Str("sentinel", sentinel).Str("cause", f.cause).Err(err).Msg("requested a failover") // after an error, it may still have arrived
+	r.t.log.Warn().Str("sentinel", sentinel).Str("cause", f.Cause).Err(err).Msg("requested a failover") // after an error, it may still have arrived
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // Without repl-diskless-sync-delay, a replica copies a restarted master as soon as it reconnects,
@@ -20,16 +21,16 @@ const restartProbeInterval = 5 * time.Millisecond
 func (r *requester) pauseOutdatedMasters(ctx context.Context) {
 	pausedRunID := ""
 	for ctx.Err() == nil {
-		v, w := r.t.View(), r.t.snapshot.Load().restartWatch
+		v, w := r.t.View(), r.t.snapshot.Load().RestartWatch
 		switch {
-		case w.addr == "", w.baseline.outdated && w.baseline.runID == pausedRunID:
+		case w.Addr == "", w.Baseline.Outdated && w.Baseline.RunID == pausedRunID:
 			awaitChange(ctx, v)
-		case w.baseline.outdated:
-			pausedRunID = w.baseline.runID
-			r.pause(ctx, w.addr, pausedRunID)
+		case w.Baseline.Outdated:
+			pausedRunID = w.Baseline.RunID
+			r.pause(ctx, w.Addr, pausedRunID)
 		default:
 			// The tracker decides, and cannot probe the master itself once it is paused.
-			if p := r.t.probeAndCompare(ctx, w.addr, w.baseline); p.status == statusMaster {
+			if p := r.t.probeAndCompare(ctx, w.Addr, w.Baseline); p.Status == machine.StatusMaster {
 				r.t.sendAndWait(ctx, p)
 			} else {
 				sleep(ctx, restartProbeInterval, nil)
@@ -38,14 +39,14 @@ func (r *requester) pauseOutdatedMasters(ctx context.Context) {
 	}
 }
 
-// pause disconnects a master's replicas, and keeps them from synchronizing for restartPause.
+// pause disconnects a master's replicas, and keeps them from synchronizing for RestartPause.
 func (r *requester) pause(ctx context.Context, addr, runID string) {
 	err := r.t.prober.withConn(ctx, addr, func(c *node.Conn) error {
 		if err := checkRunID(c, runID); err != nil {
 			return err
 		}
 		// In this order, because the pause applies to this connection too.
-		replies, err := c.Pipeline([]string{"CLIENT", "KILL", "TYPE", nameOn(c, "replica")}, []string{"CLIENT", "PAUSE", strconv.FormatInt(restartPause.Milliseconds(), 10)})
+		replies, err := c.Pipeline([]string{"CLIENT", "KILL", "TYPE", nameOn(c, "replica")}, []string{"CLIENT", "PAUSE", strconv.FormatInt(machine.RestartPause.Milliseconds(), 10)})
 		if err != nil {
 			return err
 		}
@@ -53,7 +54,7 @@ func (r *requester) pause(ctx context.Context, addr, runID string) {
 	})
 	switch {
 	case err == nil:
-		r.t.log.Warn().Str("address", addr).Dur("pause_ms", restartPause).Msg("paused the restarted master, so that its replicas do not copy it")
+		r.t.log.Warn().Str("address", addr).Dur("pause_ms", machine.RestartPause).Msg("paused the restarted master, so that its replicas do not copy it")
 	case node.Refused(err): // otherwise another holdfast has probably paused it
 		r.t.log.Warn().Str("address", addr).Err(err).Msg("cannot pause the restarted master; its replicas may copy it before the failover")
 	}

@@ -3,6 +3,8 @@ package sentinel
 import (
 	"context"
 	"sync"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // maxQueriedReplicas limits the replicas to query, because a Sentinel can list any number.
@@ -11,36 +13,36 @@ const maxQueriedReplicas = 32
 // queryAfterRestart queries the replicas and then the master. With this order, a replica that has
 // discarded its data by the time it replies is already counted in the master's sync_partial_err. It
 // takes at most twice the timeout.
-func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []Replica) (s restartInfo) {
+func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []Replica) (s machine.RestartInfo) {
 	if len(replicas) == 0 {
 		return s
 	}
-	s.replicas = make([]probeResult, min(len(replicas), maxQueriedReplicas))
+	s.Replicas = make([]machine.Probe, min(len(replicas), maxQueriedReplicas))
 	var wg sync.WaitGroup
-	for i := range s.replicas {
+	for i := range s.Replicas {
 		wg.Go(func() {
 			r, _ := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			if r.announced = announcedName(replicas[i]); r.Loading {
+			if r.Announced = machine.AnnouncedName(replicas[i]); r.Loading {
 				r.Keys = -1
 			}
-			s.replicas[i] = r
+			s.Replicas[i] = r
 		})
 	}
 	wg.Wait()
 	stats, _ := p.queryInfo(ctx, master, "stats")
-	s.partialSyncDenied = stats.DeniedSyncs > 0
+	s.PartialSyncDenied = stats.DeniedSyncs > 0
 	return s
 }
 
 // probeAndCompare probes a node, and also its replicas if it is a master that has restarted.
-func (t *Tracker) probeAndCompare(ctx context.Context, addr string, baseline restartBaseline) probeResult {
+func (t *Tracker) probeAndCompare(ctx context.Context, addr string, baseline machine.RestartBaseline) machine.Probe {
 	p := t.probe(ctx, addr)
 	t.recordGreeting(p)
-	if p.status == statusMaster && baseline.needsReplicas(p) {
-		p.restart = t.prober.queryAfterRestart(ctx, addr, baseline.replicas)
+	if p.Status == machine.StatusMaster && baseline.NeedsReplicas(p) {
+		p.Restart = t.prober.queryAfterRestart(ctx, addr, baseline.Replicas)
 	}
 	if ctx.Err() != nil {
-		return probeResult{} // discard the result of a cancelled probe
+		return machine.Probe{} // discard the result of a cancelled probe
 	}
 	return p
 }

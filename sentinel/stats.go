@@ -7,6 +7,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/sentinel/internal/machine"
 )
 
 // Stats is a snapshot of everything that a Group knows. It is read-only: the maps, slices and Views
@@ -130,10 +131,10 @@ func (w *watcher) stats() SentinelStats {
 }
 
 // publicReport converts a report to its exported form.
-func publicReport(name string, r report) Report {
+func publicReport(name string, r machine.Report) Report {
 	return Report{
-		Name: name, Known: !r.unknownMaster, Address: r.addr, Announced: r.announced, Own: r.isOwnListener, Epoch: r.epoch,
-		Flags: r.flags, Stage: r.failoverState, Quorum: r.quorum,
-		Alone: r.noPeers, Apart: r.downPeers, Replicas: r.replicas, RoleSince: r.roleSince,
+		Name: name, Known: !r.UnknownMaster, Address: r.Addr, Announced: r.Announced, Own: r.IsOwnListener, Epoch: r.Epoch,
+		Flags: r.Flags, Stage: r.FailoverState, Quorum: r.Quorum,
+		Alone: r.NoPeers, Apart: r.DownPeers, Replicas: r.Replicas, RoleSince: r.RoleSince,
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/loglimit"
+	"holdfast/sentinel/internal/machine"
 )
 
 // pingInterval is how often an idle subscription is pinged, because a half-open connection looks
@@ -89,7 +90,7 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 		return err
 	}
 	logLimit.Reset("events")
-	w.dispatchEvent(ctx, id, eventSubscribed, "")
+	w.dispatchEvent(ctx, id, machine.EventSubscribed, "")
 	for {
 		message, err := c.Await(pingInterval)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -131,16 +132,16 @@ func (w *watcher) receivesEvents() bool {
 // dispatchEvent sends an event to the tracker of its master, or to all trackers if it names no
 // master.
 func (w *watcher) dispatchEvent(ctx context.Context, id, channel, payload string) {
-	e := parseEvent(channel, payload, w.group.resolver.Cached)
-	e.via, e.id, e.receivedAt = w.addr, id, time.Now()
+	e := machine.ParseEvent(channel, payload, w.group.resolver.Cached)
+	e.Via, e.ID, e.ReceivedAt = w.addr, id, time.Now()
 	last := *w.subscription.Load()
 	last.subscribed, last.id, last.err = true, id, ""
-	if channel != eventSubscribed {
-		last.lastEventAt, last.events = e.receivedAt, last.events+1
+	if channel != machine.EventSubscribed {
+		last.lastEventAt, last.events = e.ReceivedAt, last.events+1
 	}
 	w.subscription.Store(&last)
-	if e.name != "" {
-		if t := w.group.trackers[e.name]; t != nil {
+	if e.Name != "" {
+		if t := w.group.trackers[e.Name]; t != nil {
 			t.sendAndWait(ctx, e)
 		}
 		return

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // A plain SENTINEL FAILOVER loses everything written between the replica's last acknowledgement and
@@ -55,16 +57,16 @@ type switchover struct {
 	t             *Tracker
 	p             prober
 	startedAt     time.Time
-	oldView       *View         // the serving View before the switchover
-	master        probeResult   // the old master
-	candidates    []probeResult // replicas that Sentinel may promote
-	target        string        // the candidate that it should promote; "" for any
-	ackedOffset   int64         // offset that all candidates had reached before the failover
-	via           string        // address of the Sentinel that will start the failover
-	undo          []func()      // called in reverse order
-	demoted       bool          // holdfast demoted the old master
-	demotionSaved bool          // the old master then rewrote its configuration file
-	fencedAt      time.Time     // when the hold began
+	oldView       *View           // the serving View before the switchover
+	master        machine.Probe   // the old master
+	candidates    []machine.Probe // replicas that Sentinel may promote
+	target        string          // the candidate that it should promote; "" for any
+	ackedOffset   int64           // offset that all candidates had reached before the failover
+	via           string          // address of the Sentinel that will start the failover
+	undo          []func()        // called in reverse order
+	demoted       bool            // holdfast demoted the old master
+	demotionSaved bool            // the old master then rewrote its configuration file
+	fencedAt      time.Time       // when the hold began
 }
 
 // Switchover runs a planned failover. It returns nil once another master is served or, with DryRun,
@@ -170,7 +172,7 @@ func (s *switchover) run(ctx context.Context) error {
 // fence holds all commands. First it lets open WATCH transactions finish, because their EXEC would
 // return null on the new master, which some libraries do not retry.
 func (s *switchover) fence(ctx context.Context) error {
-	duration := watchTimeout + drainTimeout + replicaSyncTimeout + s.t.opts.fenceTimeout
+	duration := watchTimeout + drainTimeout + replicaSyncTimeout + s.t.opts.FenceTimeout
 	s.t.raiseAlert(ctx, s.oldView, duration)
 	if s.FinishWatches != nil {
 		watchCtx, cancel := context.WithTimeout(ctx, watchTimeout)
@@ -200,7 +202,7 @@ func (s *switchover) failOverLate(ctx context.Context) error {
 	if err := s.requestFailover(ctx); err != nil {
 		return err
 	}
-	return s.finishLate(ctx, time.Now().Add(s.t.opts.fenceTimeout))
+	return s.finishLate(ctx, time.Now().Add(s.t.opts.FenceTimeout))
 }
 
 // finishLate waits for the new master, and then demotes the old one if its writers are fenced.
@@ -231,16 +233,16 @@ func (s *switchover) drain(ctx context.Context) error {
 func (s *switchover) awaitOffsets(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, replicaSyncTimeout)
 	defer cancel()
-	master, err := s.p.queryReplication(ctx, s.master.addr)
+	master, err := s.p.queryReplication(ctx, s.master.Addr)
 	if err != nil {
 		return err
 	}
 	if master.Role != "master" || master.RunID != s.master.RunID {
-		return fmt.Errorf("%s has restarted or is no longer master", s.master.addr)
+		return fmt.Errorf("%s has restarted or is no longer master", s.master.Addr)
 	}
 	for _, candidate := range s.candidates {
 		for {
-			replica, err := s.p.queryReplication(ctx, candidate.addr)
+			replica, err := s.p.queryReplication(ctx, candidate.Addr)
 			if err != nil {
 				return fmt.Errorf("waiting for the replicas: %w", err)
 			}
@@ -248,12 +250,12 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 				break
 			}
 			if !sleep(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.addr, replica.AppliedOffset(), master.AppliedOffset(), replicaSyncTimeout)
+				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.Addr, replica.AppliedOffset(), master.AppliedOffset(), replicaSyncTimeout)
 			}
 		}
 	}
 	s.ackedOffset = master.AppliedOffset()
-	s.progressf("replicated: %s caught up to offset %d", plural(len(s.candidates), "replica"), master.AppliedOffset())
+	s.progressf("replicated: %s caught up to offset %d", machine.Plural(len(s.candidates), "replica"), master.AppliedOffset())
 	return nil
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // sendToSentinel sends one command to a Sentinel on a new connection.
@@ -25,7 +26,7 @@ func (s *switchover) sentinels() []SentinelStats {
 	for _, w := range *s.g.watchers.Load() { // Stats might list s.via under another address of the same Sentinel
 		all = append(all, w.stats())
 	}
-	foreign := s.t.snapshot.Load().foreign
+	foreign := s.t.snapshot.Load().Foreign
 	return slices.DeleteFunc(all, func(stats SentinelStats) bool { return foreign[stats.Address] })
 }
 
@@ -52,9 +53,9 @@ func (s *switchover) check(ctx context.Context) error {
 
 // checkSentinels checks that a quorum of Sentinels is reachable, that all agree with the View, that
 // none is leading a failover, and that one can run the failover and passes CKQUORUM.
-func (s *switchover) checkSentinels(ctx context.Context, st *snapshot) error {
+func (s *switchover) checkSentinels(ctx context.Context, st *machine.Snapshot) error {
 	if st.SightedSentinels < st.NeededSentinels {
-		return errors.New(noQuorumReason(st.SightedSentinels, st.KnownSentinels, st.NeededSentinels, ""))
+		return errors.New(machine.NoQuorumReason(st.SightedSentinels, st.KnownSentinels, st.NeededSentinels, ""))
 	}
 	for _, stats := range s.sentinels() {
 		for _, r := range stats.Masters {
@@ -104,14 +105,14 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.Role)
 		case !candidate.LinkUp:
 			return fmt.Errorf("replica %s could be promoted, but its link to the master is down", r.Address)
-		case isSilent(r) && candidate.AppliedOffset() < s.master.AppliedOffset():
+		case machine.IsSilent(r) && candidate.AppliedOffset() < s.master.AppliedOffset():
 			return fmt.Errorf("replica %s could be promoted, but it has not acknowledged replication for several seconds", r.Address)
 		case s.master.AppliedOffset()-candidate.AppliedOffset() > maxSwitchoverLag:
 			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.AppliedOffset()-candidate.AppliedOffset(), maxSwitchoverLag)
 		}
-		candidate.announced = announcedName(r)
+		candidate.Announced = machine.AnnouncedName(r)
 		s.candidates = append(s.candidates, candidate)
-		s.progressf("replica %s is online, %s behind", r.Address, plural(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
+		s.progressf("replica %s is online, %s behind", r.Address, machine.Plural(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
 	}
 	if len(s.candidates) == 0 {
 		return fmt.Errorf("no replica of %s can take over", s.oldView.Master)
@@ -139,13 +140,13 @@ func (s *switchover) awaitReplicasConnected(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reconnectTimeout)
 	defer cancel()
 	isReconnecting := func(r Replica) bool {
-		if isDown(r) { // a short down-after-milliseconds ends before Sentinel reconnects
+		if machine.IsDown(r) { // a short down-after-milliseconds ends before Sentinel reconnects
 			return slices.ContainsFunc(s.oldView.Replicas(), func(known Replica) bool { return known.Address == r.Address && known.LinkUp })
 		}
 		return nodeinfo.ParseFlags(r.Flags).Disconnected
 	}
 	// The last poll may predate the end of the previous switchover, which closed Sentinel's connections.
-	for slices.ContainsFunc(s.t.pollSentinels(ctx).reachable, func(r report) bool { return slices.ContainsFunc(r.replicas, isReconnecting) }) {
+	for slices.ContainsFunc(s.t.pollSentinels(ctx).Reachable, func(r machine.Report) bool { return slices.ContainsFunc(r.Replicas, isReconnecting) }) {
 		if !sleep(ctx, retryInterval, nil) {
 			return
 		}
@@ -183,7 +184,7 @@ func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
 		for _, r := range stats.Masters {
 			for _, replica := range r.Replicas {
 				if r.Name == s.Master && stats.Connected && replica.Role == "master" &&
-					slices.ContainsFunc(s.candidates, func(c probeResult) bool { return c.addr == replica.Address }) {
+					slices.ContainsFunc(s.candidates, func(c machine.Probe) bool { return c.Addr == replica.Address }) {
 					return stats.Address, replica.Address
 				}
 			}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"holdfast/sentinel/internal/machine"
 )
 
 // followTimeout is how long a switchover waits for the other nodes to follow the new master.
@@ -15,7 +17,7 @@ func (s *switchover) reportCopies() {
 	ctx, cancel := context.WithTimeout(context.Background(), followTimeout)
 	defer cancel()
 	master := s.t.View().Master
-	nodes := slices.Concat([]probeResult{s.master}, s.candidates)
+	nodes := slices.Concat([]machine.Probe{s.master}, s.candidates)
 	expected := len(nodes) - 1
 	if !s.demoted {
 		expected--
@@ -33,16 +35,16 @@ func (s *switchover) reportCopies() {
 		}
 	}
 	if s.demoted && following == expected {
-		s.progressf("%d of %s following %s; full copies: %d", following, plural(expected, "replica"), master, copies)
+		s.progressf("%d of %s following %s; full copies: %d", following, machine.Plural(expected, "replica"), master, copies)
 		return
 	}
-	s.progressf("%d of %s following %s; full copies so far: %d", following, plural(len(nodes)-1, "replica"), master, copies)
+	s.progressf("%d of %s following %s; full copies so far: %d", following, machine.Plural(len(nodes)-1, "replica"), master, copies)
 }
 
 // countFollowers returns how many nodes have loaded the data of master and replicate directly from it.
-func (s *switchover) countFollowers(ctx context.Context, master string, nodes []probeResult) (n int) {
+func (s *switchover) countFollowers(ctx context.Context, master string, nodes []machine.Probe) (n int) {
 	for _, node := range nodes {
-		if now, err := s.p.queryReplication(ctx, node.addr); err == nil && now.LinkUp && s.g.resolver.CachedAddr(now.Master) == master {
+		if now, err := s.p.queryReplication(ctx, node.Addr); err == nil && now.LinkUp && s.g.resolver.CachedAddr(now.Master) == master {
 			n++
 		}
 	}
@@ -50,9 +52,9 @@ func (s *switchover) countFollowers(ctx context.Context, master string, nodes []
 }
 
 // countCopies returns how many full copies the nodes have been asked for since the checks.
-func (s *switchover) countCopies(ctx context.Context, nodes []probeResult) (n int) {
+func (s *switchover) countCopies(ctx context.Context, nodes []machine.Probe) (n int) {
 	for _, before := range nodes {
-		if now, err := s.p.queryReplication(ctx, before.addr); err == nil && now.RunID == before.RunID {
+		if now, err := s.p.queryReplication(ctx, before.Addr); err == nil && now.RunID == before.RunID {
 			n += now.FullSyncs - before.FullSyncs
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // After a promotion, the old master still adds Sentinel's messages, expirations and pings to its
@@ -48,7 +49,7 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	// A writable replica would accept its clients' writes, and without a full copy it would keep them.
 	// If the setting cannot be read, the replicas' INFO suggests it.
 	readOnly, err := s.configGet(ctx, s.oldView.Master, "replica-read-only")
-	if readOnly == "no" || err != nil && slices.ContainsFunc(s.candidates, func(r probeResult) bool { return r.Writable }) {
+	if readOnly == "no" || err != nil && slices.ContainsFunc(s.candidates, func(r machine.Probe) bool { return r.Writable }) {
 		return "with replica-read-only no, it would accept writes as a replica"
 	}
 	return ""
@@ -72,8 +73,8 @@ func (s *switchover) checkDemotionRights(ctx context.Context) error {
 }
 
 // oldMasterDemotion returns the demotion of the old master to a replica of an announced address.
-func (s *switchover) oldMasterDemotion(announced string) demotion {
-	return demotion{oldMaster: s.oldView.Master, newMaster: s.t.View().Master, announcedMaster: announced, runID: s.master.RunID, ackedOffset: s.ackedOffset}
+func (s *switchover) oldMasterDemotion(announced string) machine.Demotion {
+	return machine.Demotion{OldMaster: s.oldView.Master, NewMaster: s.t.View().Master, AnnouncedMaster: announced, RunID: s.master.RunID, AckedOffset: s.ackedOffset}
 }
 
 // failOverEarly runs the failover, and demotes the old master as soon as Sentinel has selected a
@@ -91,7 +92,7 @@ func (s *switchover) failOverEarly(ctx context.Context) error {
 	if err := s.requestFailover(ctx); err != nil {
 		return err
 	}
-	deadline := time.Now().Add(max(s.t.opts.fenceTimeout, minAnnouncementTimeout))
+	deadline := time.Now().Add(max(s.t.opts.FenceTimeout, minAnnouncementTimeout))
 	if err := s.demoteOnSelection(ctx, c, deadline); err != nil {
 		s.LateDemotion = true
 		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)
@@ -122,11 +123,11 @@ func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadli
 	if err != nil {
 		return err
 	}
-	i := slices.IndexFunc(s.candidates, func(r probeResult) bool { return r.addr == selected })
+	i := slices.IndexFunc(s.candidates, func(r machine.Probe) bool { return r.Addr == selected })
 	if i < 0 {
 		return fmt.Errorf("the Sentinel selected %s, which holdfast has not checked", selected)
 	}
-	host, port, err := net.SplitHostPort(s.candidates[i].announced)
+	host, port, err := net.SplitHostPort(s.candidates[i].Announced)
 	if err != nil {
 		return err
 	}
@@ -208,7 +209,7 @@ func (s *switchover) queryAnnouncement() (announced string) {
 		}
 	}
 	// holdfast serves a master that was announced, until a majority contradicts it.
-	if announced == "" && votesForOld < s.t.snapshot.Load().sentinels.majority() {
+	if announced == "" && votesForOld < s.t.snapshot.Load().Sentinels.Majority() {
 		return polled
 	}
 	return announced
@@ -222,10 +223,10 @@ func (s *switchover) isListedReplica(addr string) bool {
 // completeDemotion saves the old master's role and disconnects its clients. Sentinel does that only
 // for a node that it demotes itself.
 func (s *switchover) completeDemotion(announced string) {
-	result := demotionResult{demotion: s.oldMasterDemotion(announced)}
+	result := machine.DemotionResult{Demotion: s.oldMasterDemotion(announced)}
 	s.p.makeReplica(context.Background(), &result)
-	if result.err != nil {
-		s.progressf("the demotion of %s is not complete: it may restart as a master, and its clients are still connected (%v)", s.oldView.Master, result.err)
+	if result.Err != nil {
+		s.progressf("the demotion of %s is not complete: it may restart as a master, and its clients are still connected (%v)", s.oldView.Master, result.Err)
 		return
 	}
 	s.reportDemotion(result)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // Sentinel promotes the replica with the lowest replica-priority, which it reads every ten seconds.
@@ -32,12 +33,12 @@ func (s *switchover) checkTarget() error {
 	}
 	var eligible []string
 	for _, r := range s.candidates {
-		eligible = append(eligible, r.addr)
-		if matchesAddr(r.addr, s.To) || slices.ContainsFunc(s.g.resolver.Aliases(r.addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
+		eligible = append(eligible, r.Addr)
+		if matchesAddr(r.Addr, s.To) || slices.ContainsFunc(s.g.resolver.Aliases(r.Addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
 			if s.target != "" {
-				return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, s.target, r.addr)
+				return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, s.target, r.Addr)
 			}
-			s.target = r.addr
+			s.target = r.Addr
 		}
 	}
 	if s.target == "" {
@@ -52,7 +53,7 @@ func (s *switchover) checkTarget() error {
 // lowestOtherPriority returns the lowest nonzero priority among the other replicas, and the replica
 // that has it.
 func (s *switchover) lowestOtherPriority() (lowest int, replicaAddr string) {
-	lowest = defaultPriority + 1
+	lowest = machine.DefaultPriority + 1
 	for _, r := range s.oldView.Replicas() {
 		if r.Address != s.target && r.Priority != 0 && r.Priority < lowest {
 			lowest, replicaAddr = r.Priority, r.Address

@@ -11,6 +11,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/sentinel/internal/machine"
 )
 
 // addReplica gives the master a replica, for which all Sentinels report the given fields.
@@ -94,7 +95,7 @@ func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
 	replica, stale := cluster.addReplica(t, nil), cluster.sentinels[2]
 	listReplica(stale, replica, map[string]string{"role-reported": "master"})
 	s := newTestSwitchover(t, cluster, cluster.master.Addr())
-	s.candidates, s.DryRun = []probeResult{{addr: replica}}, true
+	s.candidates, s.DryRun = []machine.Probe{{Addr: replica}}, true
 	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), stale.Addr()+" still considers "+replica) {
 		t.Errorf("dry run returned %v, want an error about the stale role", err)
 	}
@@ -226,7 +227,7 @@ func TestSwitchoverSkipsDemotionIfNewMasterLacksWrites(t *testing.T) {
 	eventually(t, "the key is replicated", func() bool { return mustDo(t, replica, "DBSIZE") != "0" })
 	mustDo(t, replica, "REPLICAOF", "NO", "ONE")
 	mustDo(t, master, "SET", "one", "has it")
-	s.master = probeResult{addr: master.Addr, Info: nodeinfo.Info{RunID: s.oldView.RunID}}
+	s.master = machine.Probe{Addr: master.Addr, Info: nodeinfo.Info{RunID: s.oldView.RunID}}
 	if err := s.awaitOffsets(t.Context()); err != nil {
 		t.Fatal(err)
 	}

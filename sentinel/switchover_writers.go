@@ -10,6 +10,7 @@ import (
 
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 )
 
 // minReplicasSetting is the setting used to stop writers: a master with fewer connected replicas
@@ -169,11 +170,11 @@ func (s *switchover) demote(ctx context.Context) {
 		announced := s.agreedMaster()
 		if announced != "" {
 			result := s.p.demote(ctx, s.oldMasterDemotion(announced))
-			if result.skipReason != "" {
-				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, result.skipReason)
+			if result.SkipReason != "" {
+				s.progressf("leaving the demotion of %s to Sentinel: %s", s.oldView.Master, result.SkipReason)
 				return
 			}
-			if result.err == nil {
+			if result.Err == nil {
 				s.reportDemotion(result)
 				return
 			}
@@ -186,20 +187,20 @@ func (s *switchover) demote(ctx context.Context) {
 }
 
 // reportDemotion records and reports that the old master is a replica of the new one.
-func (s *switchover) reportDemotion(result demotionResult) {
-	s.demoted, s.demotionSaved = true, result.demoted && result.saveErr == nil
-	s.progressf("%s is now a replica of %s", s.oldView.Master, result.announcedMaster)
-	if result.killErr != nil {
-		s.progressf("the clients of %s are still connected (CLIENT KILL failed): their writes get READONLY (%v)", s.oldView.Master, result.killErr)
+func (s *switchover) reportDemotion(result machine.DemotionResult) {
+	s.demoted, s.demotionSaved = true, result.Demoted && result.SaveErr == nil
+	s.progressf("%s is now a replica of %s", s.oldView.Master, result.AnnouncedMaster)
+	if result.KillErr != nil {
+		s.progressf("the clients of %s are still connected (CLIENT KILL failed): their writes get READONLY (%v)", s.oldView.Master, result.KillErr)
 	}
-	if result.saveErr != nil {
-		s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.saveErr)
+	if result.SaveErr != nil {
+		s.progressf("the demotion of %s is not saved (CONFIG REWRITE failed): it may restart as a master (%v)", s.oldView.Master, result.SaveErr)
 	}
 }
 
 // agreedMaster returns the new master as the Sentinels announce it. It returns "" until all
 // connected Sentinels agree and the leader has finished the failover (see
-// stateMachine.nextDemotion).
+// Machine.nextDemotion).
 func (s *switchover) agreedMaster() (announced string) {
 	v := s.t.View()
 	for _, stats := range s.sentinels() {

@@ -10,17 +10,18 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/loglimit"
+	"holdfast/sentinel/internal/machine"
 )
 
 // Tracker tracks which node is master for one master name. A single goroutine runs the state
 // machine and its timer, starts its jobs, and publishes the Views.
 type Tracker struct {
 	name   string
-	opts   options
+	opts   machine.Options
 	log    zerolog.Logger
-	probe  func(ctx context.Context, addr string) probeResult   // returns within a bounded time
-	demote func(ctx context.Context, d demotion) demotionResult // returns within a bounded time
-	poll   func()                                               // polls all Sentinels; does not block
+	probe  func(ctx context.Context, addr string) machine.Probe                 // returns within a bounded time
+	demote func(ctx context.Context, d machine.Demotion) machine.DemotionResult // returns within a bounded time
+	poll   func()                                                               // polls all Sentinels; does not block
 
 	hasPendingEvents func() bool   // reports whether a Sentinel has sent data that run has not processed
 	sentinelTLSError func() string // see Group.sentinelTLSError; may be nil
@@ -31,7 +32,7 @@ type Tracker struct {
 	prober       prober     // for switchovers; probe and demote use it too
 	switchoverMu sync.Mutex // locked during a switchover
 
-	inputs        chan input
+	inputs        chan machine.Input
 	barrier       chan struct{}    // run receives from it only after it has processed all earlier inputs
 	doubts        chan doubtReport // buffered, like probeRequests, because the data path must not block
 	probeRequests chan struct{}
@@ -39,14 +40,14 @@ type Tracker struct {
 	done          chan struct{} // closed when run has returned
 
 	// Only run uses these fields.
-	machine  *stateMachine
+	machine  *machine.Machine
 	jobs     []*runningJob
 	logLimit loglimit.Limit
 
 	current         atomic.Pointer[View]
 	alert           atomic.Pointer[Alert]
 	lastReply       atomic.Pointer[probeReply]
-	snapshot        atomic.Pointer[snapshot]
+	snapshot        atomic.Pointer[machine.Snapshot]
 	servingSnapshot atomic.Pointer[MasterStats] // the last snapshot with a serving View
 }
 
@@ -56,20 +57,20 @@ type doubtReport struct {
 	reason string
 }
 
-func newTracker(name string, opts options, probe func(context.Context, string) probeResult, demote func(context.Context, demotion) demotionResult, poll func(), log zerolog.Logger) *Tracker {
+func newTracker(name string, opts machine.Options, probe func(context.Context, string) machine.Probe, demote func(context.Context, machine.Demotion) machine.DemotionResult, poll func(), log zerolog.Logger) *Tracker {
 	t := &Tracker{
 		name: name, opts: opts, probe: probe, demote: demote, poll: poll,
 		log:           log.With().Str("master", name).Logger(),
-		machine:       newStateMachine(name, opts, time.Now()),
-		inputs:        make(chan input),
+		machine:       machine.New(name, opts, time.Now()),
+		inputs:        make(chan machine.Input),
 		barrier:       make(chan struct{}),
 		doubts:        make(chan doubtReport, 1),
 		probeRequests: make(chan struct{}, 1),
 		finishedJobs:  make(chan *runningJob),
 		done:          make(chan struct{}),
 	}
-	first := t.machine.step(time.Now(), tickInput{}).snapshot
-	publishView(&t.current, first.View, nil)
+	first := t.machine.Step(time.Now(), machine.Tick{}).Snapshot
+	machine.PublishView(&t.current, first.View, nil)
 	t.alert.Store(&Alert{superseded: make(chan struct{})})
 	t.lastReply.Store(&probeReply{superseded: make(chan struct{})})
 	t.snapshot.Store(first)
@@ -135,7 +136,7 @@ func (t *Tracker) Recheck() {
 
 // send passes an input to the tracker's goroutine. It blocks until that is received, which takes
 // microseconds, and returns false if ctx is done or the tracker stops first.
-func (t *Tracker) send(ctx context.Context, in input) bool {
+func (t *Tracker) send(ctx context.Context, in machine.Input) bool {
 	select {
 	case t.inputs <- in:
 		return true
@@ -146,7 +147,7 @@ func (t *Tracker) send(ctx context.Context, in input) bool {
 }
 
 // sendAndWait is like send, but returns only when the View reflects the input.
-func (t *Tracker) sendAndWait(ctx context.Context, in input) {
+func (t *Tracker) sendAndWait(ctx context.Context, in machine.Input) {
 	if t.send(ctx, in) {
 		select {
 		case t.barrier <- struct{}{}:
@@ -161,7 +162,7 @@ func (t *Tracker) run(ctx context.Context) {
 	defer timer.Stop()
 	defer close(t.done)
 	for {
-		var in input
+		var in machine.Input
 		select {
 		case <-ctx.Done():
 			for len(t.jobs) > 0 {
@@ -175,27 +176,27 @@ func (t *Tracker) run(ctx context.Context) {
 			in = t.finishJob(r)
 		case d := <-t.doubts:
 			t.log.Debug().Uint64("view", d.seq).Str("reason", d.reason).Msg("rechecking the master after a problem on a connection to it")
-			in = suspicion{Seq: d.seq}
+			in = machine.Suspicion{Seq: d.seq}
 		case <-t.probeRequests:
-			in = probeRequest{}
+			in = machine.ProbeRequest{}
 		case <-timer.C:
-			in = tickInput{}
+			in = machine.Tick{}
 		}
-		out := t.machine.step(time.Now(), in)
-		t.publish(out.snapshot)
-		if out.poll {
+		out := t.machine.Step(time.Now(), in)
+		t.publish(out.Snapshot)
+		if out.Poll {
 			t.poll()
 		}
-		t.flushLogs(out.logs, out.takenAt)
-		t.syncJobs(ctx, out.jobs, out.takenAt)
-		if timer.Stop(); !out.wakeAt.IsZero() {
-			timer.Reset(time.Until(out.wakeAt))
+		t.flushLogs(out.Logs, out.TakenAt)
+		t.syncJobs(ctx, out.Jobs, out.TakenAt)
+		if timer.Stop(); !out.WakeAt.IsZero() {
+			timer.Reset(time.Until(out.WakeAt))
 		}
 	}
 }
 
 // publish makes a snapshot, and its View if that is new, visible to other goroutines.
-func (t *Tracker) publish(s *snapshot) {
+func (t *Tracker) publish(s *machine.Snapshot) {
 	t.snapshot.Store(s) // first, so that the stats include the new View by the time it is published
 	if s.View.Serving() {
 		t.servingSnapshot.Store(&s.MasterStats)
@@ -204,9 +205,9 @@ func (t *Tracker) publish(s *snapshot) {
 		// Use the time of publication, not of the decision. On a busy host they can be milliseconds
 		// apart, and the old View still applies in between.
 		v.Since = time.Now()
-		publishView(&t.current, v, restartCheck{t})
+		machine.PublishView(&t.current, v, restartCheck{t})
 		t.logViewChange(old, &v, s)
 	}
-	t.publishReply(s.masterProbe) // after the View that results from the reply
-	t.publishAlert(s.alert, s.shortAlert)
+	t.publishReply(s.MasterProbe) // after the View that results from the reply
+	t.publishAlert(s.Alert, s.ShortAlert)
 }

@@ -4,11 +4,13 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"holdfast/sentinel/internal/machine"
 )
 
-func (t *Tracker) logViewChange(from, to *View, s *snapshot) {
+func (t *Tracker) logViewChange(from, to *View, s *machine.Snapshot) {
 	e := t.log.Info()
-	if to.State == Doubt || to.State == Fenced && !s.fencedBySwitchover {
+	if to.State == Doubt || to.State == Fenced && !s.FencedBySwitchover {
 		e = t.log.Warn()
 	}
 	e = e.Stringer("from", from.State).Stringer("to", to.State).
@@ -48,15 +50,15 @@ func failoverLogFields(f Failover) *zerolog.Event {
 }
 
 // flushLogs logs the messages that the state machine has queued.
-func (t *Tracker) flushLogs(entries []logEntry, now time.Time) {
+func (t *Tracker) flushLogs(entries []machine.LogEntry, now time.Time) {
 	for _, entry := range entries {
 		e := t.log.Info()
-		if entry.warn {
+		if entry.Warn {
 			e = t.log.Warn()
 		}
-		if entry.durationKey != "" {
-			e = e.Int64(entry.durationKey, entry.duration.Milliseconds())
+		if entry.DurationKey != "" {
+			e = e.Int64(entry.DurationKey, entry.Duration.Milliseconds())
 		}
-		t.logLimit.Event(now, entry.kind, entry.String(), e).Msg(entry.text)
+		t.logLimit.Event(now, entry.Kind, entry.String(), e).Msg(entry.Text)
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/sentinel/internal/machine"
 	"holdfast/sentinel/internal/resolve"
 )
 
@@ -28,24 +29,24 @@ type testTracker struct {
 	probes        atomic.Int64
 	maxConcurrent atomic.Int64 // highest number of concurrent probes
 	polls         atomic.Int64
-	probeFunc     atomic.Pointer[func(ctx context.Context, addr string) probeStatus]
+	probeFunc     atomic.Pointer[func(ctx context.Context, addr string) machine.Status]
 }
 
 func newTestTracker(t *testing.T) *testTracker {
 	tr := new(testTracker)
-	tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
+	tr.setProbeFunc(func(context.Context, string) machine.Status { return machine.StatusMaster })
 	var inFlight atomic.Int64
-	probe := func(ctx context.Context, addr string) probeResult {
+	probe := func(ctx context.Context, addr string) machine.Probe {
 		tr.probes.Add(1)
 		if n := inFlight.Add(1); n > tr.maxConcurrent.Load() {
 			tr.maxConcurrent.Store(n)
 		}
 		defer inFlight.Add(-1)
-		p := probeResult{addr: addr, startedAt: time.Now(), status: (*tr.probeFunc.Load())(ctx, addr), Info: nodeinfo.Info{RunID: "abc"}}
-		p.finishedAt, p.reason = time.Now(), p.status.String()
+		p := machine.Probe{Addr: addr, StartedAt: time.Now(), Status: (*tr.probeFunc.Load())(ctx, addr), Info: nodeinfo.Info{RunID: "abc"}}
+		p.FinishedAt, p.Reason = time.Now(), p.Status.String()
 		return p
 	}
-	opts := options{release: config.Confirmed, fenceTimeout: 5 * time.Second, pollInterval: time.Second, timeout: time.Second}
+	opts := machine.Options{Release: config.Confirmed, FenceTimeout: 5 * time.Second, PollInterval: time.Second, Timeout: time.Second}
 	tr.Tracker = newTracker("mymaster", opts, probe, nil, func() { tr.polls.Add(1) }, zerolog.Nop())
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -54,35 +55,35 @@ func newTestTracker(t *testing.T) *testTracker {
 		cancel()
 		running.Wait()
 	})
-	tr.send(ctx, memberList{{addr: "s1"}, {addr: "s2"}, {addr: "s3"}})
+	tr.send(ctx, machine.Members{{Addr: "s1"}, {Addr: "s2"}, {Addr: "s3"}})
 	return tr
 }
 
-func (tr *testTracker) setProbeFunc(f func(ctx context.Context, addr string) probeStatus) {
+func (tr *testTracker) setProbeFunc(f func(ctx context.Context, addr string) machine.Status) {
 	tr.probeFunc.Store(&f)
 }
 
 // reportAll sends the same report from all three Sentinels.
 func (tr *testTracker) reportAll(addr string, epoch uint64, flags string) {
 	for _, via := range []string{"s1", "s2", "s3"} {
-		tr.send(context.Background(), report{
-			via: via, id: via, startedAt: time.Now(), receivedAt: time.Now(), addr: addr, epoch: epoch, quorum: 2, flags: flags,
+		tr.send(context.Background(), machine.Report{
+			Via: via, ID: via, StartedAt: time.Now(), ReceivedAt: time.Now(), Addr: addr, Epoch: epoch, Quorum: 2, Flags: flags,
 		})
 	}
 }
 
 // hangingProbe blocks until it is cancelled or times out.
-func hangingProbe(ctx context.Context, _ string) probeStatus {
+func hangingProbe(ctx context.Context, _ string) machine.Status {
 	select {
 	case <-ctx.Done():
 	case <-time.After(time.Second):
 	}
-	return statusTimeout
+	return machine.StatusTimeout
 }
 
 // View.Since is the time of publication, however much earlier the state machine created the View.
 func TestViewSinceIsPublicationTime(t *testing.T) {
-	tr := newTracker("mymaster", options{}, nil, nil, nil, zerolog.Nop())
+	tr := newTracker("mymaster", machine.Options{}, nil, nil, nil, zerolog.Nop())
 	s := *tr.snapshot.Load()
 	s.View.Seq++
 	s.View.Since = time.Now().Add(-time.Hour)
@@ -97,18 +98,18 @@ func TestViewSinceIsPublicationTime(t *testing.T) {
 func TestOnlyUnrequestedFenceLogsWarning(t *testing.T) {
 	for level, requested := range map[string]bool{"info": true, "warn": false} {
 		var log strings.Builder
-		tr := newTracker("mymaster", options{fenceTimeout: time.Minute, pollInterval: time.Second, timeout: time.Second}, nil, nil, nil, zerolog.New(&log))
+		tr := newTracker("mymaster", machine.Options{FenceTimeout: time.Minute, PollInterval: time.Second, Timeout: time.Second}, nil, nil, nil, zerolog.New(&log))
 		now := time.Now()
-		tr.machine.step(now, memberList{{addr: "s1"}})
-		tr.machine.step(now, report{via: "s1", id: "s1", startedAt: now, receivedAt: now, addr: nodeA, epoch: 1})
-		tr.publish(tr.machine.step(now, probeResult{addr: nodeA, startedAt: now, finishedAt: now, status: statusMaster}).snapshot)
-		steps := []input{event{via: "s1", id: "s1", kind: "+elected-leader"}, event{via: "s1", id: "s1", kind: "+selected-slave", instanceType: "slave", node: nodeB}}
+		tr.machine.Step(now, machine.Members{{Addr: "s1"}})
+		tr.machine.Step(now, machine.Report{Via: "s1", ID: "s1", StartedAt: now, ReceivedAt: now, Addr: nodeA, Epoch: 1})
+		tr.publish(tr.machine.Step(now, machine.Probe{Addr: nodeA, StartedAt: now, FinishedAt: now, Status: machine.StatusMaster}).Snapshot)
+		steps := []machine.Input{machine.Event{Via: "s1", ID: "s1", Kind: "+elected-leader"}, machine.Event{Via: "s1", ID: "s1", Kind: "+selected-slave", InstanceType: "slave", Node: nodeB}}
 		if requested {
-			steps = append([]input{manualFence{addr: nodeA, deadline: now.Add(time.Minute)}}, steps...)
+			steps = append([]machine.Input{machine.ManualFence{Addr: nodeA, Deadline: now.Add(time.Minute)}}, steps...)
 		}
 		for _, step := range steps {
 			log.Reset()
-			s := tr.machine.step(now, step).snapshot
+			s := tr.machine.Step(now, step).Snapshot
 			tr.logViewChange(tr.View(), &s.View, s)
 			if got := log.String(); !strings.Contains(got, `"level":"`+level+`"`) || !strings.Contains(got, "master is fenced") {
 				t.Errorf("after %+v: log = %s, want a fence at level %s", step, got, level)
@@ -126,7 +127,7 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		if !v.Serving() || v.Master != nodeA || !v.Proven {
 			t.Fatalf("unexpected View %+v", v)
 		}
-		<-time.After(500 * time.Millisecond) // let minProbeInterval pass since the last probe
+		<-time.After(500 * time.Millisecond) // let MinProbeInterval pass since the last probe
 		before := tr.probes.Load()
 		var wg sync.WaitGroup
 		for range 10_000 {
@@ -138,7 +139,7 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 		if n := tr.probes.Load() - before; n != 1 {
 			t.Errorf("%d probes after concurrent doubts, want 1", n)
 		}
-		<-time.After(2 * minProbeInterval)
+		<-time.After(2 * machine.MinProbeInterval)
 		synctest.Wait()
 		if n := tr.probes.Load() - before; n > 2 {
 			t.Errorf("%d probes after concurrent doubts, want at most 2", n)
@@ -149,7 +150,7 @@ func TestConcurrentDoubtsShareProbe(t *testing.T) {
 	})
 }
 
-// Continuous doubts trigger at most one probe per minProbeInterval.
+// Continuous doubts trigger at most one probe per MinProbeInterval.
 func TestDoubtProbesAreRateLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTestTracker(t)
@@ -160,7 +161,7 @@ func TestDoubtProbesAreRateLimited(t *testing.T) {
 			tr.Doubt(v, "connection reset")
 			<-time.After(time.Millisecond)
 		}
-		if n := tr.probes.Load() - before; n > int64(time.Second/minProbeInterval)+1 {
+		if n := tr.probes.Load() - before; n > int64(time.Second/machine.MinProbeInterval)+1 {
 			t.Errorf("%d probes in a second, want at most one per minProbeInterval", n)
 		}
 	})
@@ -173,7 +174,7 @@ func TestConfirmedDoubtSupersedesView(t *testing.T) {
 		synctest.Wait()
 		v := tr.View()
 		<-time.After(500 * time.Millisecond)
-		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusConnFailed })
+		tr.setProbeFunc(func(context.Context, string) machine.Status { return machine.StatusConnFailed })
 		tr.Doubt(v, "connection refused")
 		start := time.Now()
 		<-v.Superseded()
@@ -189,7 +190,7 @@ func TestConfirmedDoubtSupersedesView(t *testing.T) {
 		if tr.probes.Load() != probes {
 			t.Error("a doubt about a superseded View triggered a probe")
 		}
-		tr.setProbeFunc(func(context.Context, string) probeStatus { return statusMaster })
+		tr.setProbeFunc(func(context.Context, string) machine.Status { return machine.StatusMaster })
 		current := tr.View()
 		<-current.Superseded()
 		if v := tr.View(); !v.Serving() || v.Master != nodeA {
@@ -232,11 +233,11 @@ func TestProbeIsCancelledForNewMaster(t *testing.T) {
 		tr := newTestTracker(t)
 		tr.reportAll(nodeA, 1, "master")
 		synctest.Wait()
-		tr.setProbeFunc(func(ctx context.Context, addr string) probeStatus {
+		tr.setProbeFunc(func(ctx context.Context, addr string) machine.Status {
 			if addr == nodeA {
 				return hangingProbe(ctx, addr)
 			}
-			return statusMaster
+			return machine.StatusMaster
 		})
 		<-time.After(1100 * time.Millisecond) // a probe of nodeA is now in flight
 		start := time.Now()
@@ -294,8 +295,8 @@ func TestFailoverEventFencesImmediately(t *testing.T) {
 		polls := tr.polls.Load()
 		tr.setProbeFunc(hangingProbe)
 		<-time.After(1100 * time.Millisecond) // a probe is now in flight
-		e := parseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", resolve.New(nil, nil).Cached)
-		e.via, e.id, e.receivedAt = "s2", "s2", time.Now()
+		e := machine.ParseEvent("+elected-leader", "master mymaster 10.0.0.1 6379", resolve.New(nil, nil).Cached)
+		e.Via, e.ID, e.ReceivedAt = "s2", "s2", time.Now()
 		tr.sendAndWait(t.Context(), e)
 		synctest.Wait()
 		if v := tr.View(); v.State != Fenced || v.Master != nodeA {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/sentinel/internal/machine"
 )
 
 // probeReply identifies the latest probe that the master replied to. It is immutable.
@@ -15,31 +16,31 @@ type probeReply struct {
 }
 
 // publishReply publishes a new probeReply if the master has replied to a newer probe.
-func (t *Tracker) publishReply(p probeResult) {
+func (t *Tracker) publishReply(p machine.Probe) {
 	old := t.lastReply.Load()
-	if p.startedAt.After(old.startedAt) && !p.repliedAt().IsZero() {
-		t.lastReply.Store(&probeReply{p.startedAt, make(chan struct{})})
+	if p.StartedAt.After(old.startedAt) && !p.RepliedAt().IsZero() {
+		t.lastReply.Store(&probeReply{p.StartedAt, make(chan struct{})})
 		close(old.superseded)
 	}
 }
 
 // pollSentinels polls all Sentinels, and returns a tally in which only those that replied are
 // reachable.
-func (t *Tracker) pollSentinels(ctx context.Context) sentinelTally {
+func (t *Tracker) pollSentinels(ctx context.Context) machine.Tally {
 	startedAt := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, t.opts.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.opts.Timeout)
 	defer cancel()
 	t.poll()
 	for {
-		all := t.snapshot.Load().sentinels
+		all := t.snapshot.Load().Sentinels
 		fresh := all
-		fresh.reachable = nil
-		for _, report := range all.reachable {
-			if !report.startedAt.Before(startedAt) {
-				fresh.reachable = append(fresh.reachable, report)
+		fresh.Reachable = nil
+		for _, report := range all.Reachable {
+			if !report.StartedAt.Before(startedAt) {
+				fresh.Reachable = append(fresh.Reachable, report)
 			}
 		}
-		if len(fresh.reachable) >= all.responsive || !sleep(ctx, time.Millisecond, nil) {
+		if len(fresh.Reachable) >= all.Responsive || !sleep(ctx, time.Millisecond, nil) {
 			return fresh
 		}
 	}
@@ -50,7 +51,7 @@ type restartCheck struct{ t *Tracker }
 
 func (c restartCheck) Verify(ctx context.Context, v *View, limit time.Duration) error {
 	t := c.t
-	if t.opts.lineage != config.LineageRequire && !t.opts.requestFailover || v.RunID == "" {
+	if t.opts.Lineage != config.LineageRequire && !t.opts.RequestFailover || v.RunID == "" {
 		return nil
 	}
 	since := time.Now()
@@ -69,7 +70,7 @@ func (c restartCheck) Verify(ctx context.Context, v *View, limit time.Duration) 
 		case <-reply.superseded:
 		case <-ctx.Done():
 			setting := "failover.on_crash: request"
-			if t.opts.lineage == config.LineageRequire {
+			if t.opts.Lineage == config.LineageRequire {
 				setting = "failover.lineage: require"
 			}
 			return fmt.Errorf("verify that the master has not restarted (%s): %w", setting, ctx.Err())

@@ -21,6 +21,7 @@ import (
 	"holdfast/internal/nodeinfo"
 	"holdfast/loglimit"
 	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
 	"holdfast/sentinel/internal/resolve"
 )
 
@@ -174,7 +175,7 @@ func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *
 	}
 }
 
-// pollInterval returns the time until the next poll.
+// PollInterval returns the time until the next poll.
 func (w *watcher) pollInterval() time.Duration {
 	configured := time.Duration(w.group.conf.PollInterval)
 	if w.receivesEvents() {
@@ -261,7 +262,7 @@ func (m *masterReplies) parse(replies []node.Reply) error {
 // pollOnce polls the Sentinel in one round trip.
 func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id, listReplicas string) (*pollResult, error) {
 	result := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
-	overdue := time.AfterFunc(options{timeout: time.Duration(w.group.conf.Timeout)}.overdueAfter(), func() {
+	overdue := time.AfterFunc(machine.Options{Timeout: time.Duration(w.group.conf.Timeout)}.OverdueAfter(), func() {
 		w.overdue.Store(true)
 		w.reportMissedPoll(ctx, result.startedAt)
 	})
@@ -298,10 +299,10 @@ func (w *watcher) dispatchPoll(ctx context.Context, result *pollResult, logLimit
 		tilt: result.info["sentinel_tilt"] == "1", polls: last.polls + 1, failures: last.failures,
 	}
 	consistent := true
-	var peers []member
+	var peers []machine.Member
 	for _, m := range result.masters {
 		r, err := w.buildReport(ctx, result, m)
-		r.receivedAt, r.tilt = next.repliedAt, next.tilt
+		r.ReceivedAt, r.Tilt = next.repliedAt, next.tilt
 		if errors.Is(err, errMasterChanged) {
 			consistent = false
 			continue
@@ -313,7 +314,7 @@ func (w *watcher) dispatchPoll(ctx context.Context, result *pollResult, logLimit
 		} else {
 			logLimit.Reset(m.name)
 		}
-		peers = append(peers, r.peers...)
+		peers = append(peers, r.Peers...)
 		next.masters = append(next.masters, publicReport(m.name, r))
 		w.group.trackers[m.name].send(ctx, r)
 	}
@@ -344,23 +345,23 @@ func aclError(err error) error {
 var errMasterChanged = errors.New("the master changed between two replies")
 
 // buildReport combines the replies about one master into a report.
-func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *masterReplies) (report, error) {
+func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *masterReplies) (machine.Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(w.group.conf.Timeout))
 	defer cancel()
-	r := report{via: w.addr, id: result.id, runID: result.info["run_id"], startedAt: result.startedAt, receivedAt: time.Now()}
+	r := machine.Report{Via: w.addr, ID: result.id, RunID: result.info["run_id"], StartedAt: result.startedAt, ReceivedAt: time.Now()}
 	if m.unknownMaster {
-		r.unknownMaster = true
+		r.UnknownMaster = true
 		return r, unknownMasterError(m.name, result.info)
 	}
 	addr := m.addrBefore
 	if len(addr) != 2 || !slices.Equal(addr, m.addrAfter) {
 		return r, errMasterChanged
 	}
-	r.parseMaster(m.master)
-	r.announced = net.JoinHostPort(addr[0], addr[1])
+	r.ParseMaster(m.master)
+	r.Announced = net.JoinHostPort(addr[0], addr[1])
 	var resolveErr error
-	if r.addr, resolveErr = w.group.resolver.Master(ctx, addr[0], addr[1]); resolveErr != nil {
-		r.resolveError, r.isOwnListener = resolveErr.Error(), errors.Is(resolveErr, resolve.ErrOwnListener)
+	if r.Addr, resolveErr = w.group.resolver.Master(ctx, addr[0], addr[1]); resolveErr != nil {
+		r.ResolveError, r.IsOwnListener = resolveErr.Error(), errors.Is(resolveErr, resolve.ErrOwnListener)
 	}
 	lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next report
 	defer cancel()
@@ -369,22 +370,22 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 		resolveErr = cmp.Or(resolveErr, err)
 		return to
 	}
-	r.parseReplicas(m.replicas, toAddr)
-	for _, replica := range r.replicas {
-		if isDown(replica) || nodeinfo.ParseFlags(replica.Flags).Disconnected {
+	r.ParseReplicas(m.replicas, toAddr)
+	for _, replica := range r.Replicas {
+		if machine.IsDown(replica) || nodeinfo.ParseFlags(replica.Flags).Disconnected {
 			w.group.resolver.Refresh(replica.Address)
 		}
 	}
-	r.parsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, toAddr(host, port)) })
+	r.ParsePeers(m.sentinels, func(host, port string) string { return w.group.watchAddress(host, port, toAddr(host, port)) })
 	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr, m.replicasErr)
 }
 
-// reportMissedPoll tells the trackers that the poll begun at startedAt is overdue or has failed.
+// reportMissedPoll tells the trackers that the poll begun at StartedAt is overdue or has failed.
 // The poll's timer calls it on a separate goroutine.
 func (w *watcher) reportMissedPoll(ctx context.Context, startedAt time.Time) {
 	w.group.requestReview()
 	for _, t := range w.group.trackers {
-		t.send(ctx, missedPoll{via: w.addr, startedAt: startedAt})
+		t.send(ctx, machine.MissedPoll{Via: w.addr, StartedAt: startedAt})
 	}
 }
 

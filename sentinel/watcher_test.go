@@ -20,6 +20,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
+	"holdfast/sentinel/internal/machine"
 )
 
 // mockCluster is a scripted master and scripted Sentinels that know each other.
@@ -492,8 +493,8 @@ func TestEventFloodEndsSubscription(t *testing.T) {
 func sentinelErrors(s SentinelStats) string { return s.Error + s.EventError }
 
 func TestReportSaysSinceWhenTheNodeIsMaster(t *testing.T) {
-	r := report{receivedAt: time.Now()}
-	r.parseMaster(map[string]string{"role-reported-time": "3600000"})
+	r := machine.Report{ReceivedAt: time.Now()}
+	r.ParseMaster(map[string]string{"role-reported-time": "3600000"})
 	if age := time.Since(publicReport("m", r).RoleSince); age.Round(time.Hour) != time.Hour {
 		t.Errorf("got %v, want an hour", age)
 	}

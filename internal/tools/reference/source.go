@@ -12,7 +12,7 @@ import (
 )
 
 // packages lists the packages that define metrics, log events or status fields.
-var packages = []string{"cmd/holdfast/internal/daemon", "cmd/holdfast/internal/peer", "config", "doctor", "health", "node", "proxy", "sentinel", "vip"}
+var packages = []string{"cmd/holdfast/internal/daemon", "cmd/holdfast/internal/peer", "config", "doctor", "health", "node", "proxy", "sentinel", "sentinel/internal/machine", "vip"}
 
 // source maps a package directory to its parsed files.
 type source map[string][]*ast.File
