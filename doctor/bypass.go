@@ -13,6 +13,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/localaddr"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/node"
 )
@@ -80,12 +81,12 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 func (p *NodePoller) querySockets(ctx context.Context, n Node) (s nodeSockets, err error) {
 	err = p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
 		s.addr, _ = netip.ParseAddrPort(c.RemoteAddr().String())
-		replies, err := c.Pipeline([]string{"CLIENT", "LIST"}, []string{"CONFIG", "GET", "bind"})
+		replies, err := c.Pipeline(append([][]string{{"CLIENT", "LIST"}}, nodeinfo.ConfigCommands("bind")...)...)
 		if err != nil {
 			return err
 		}
 		s.clients, _ = replies[0].Text()
-		settings, _ := replies[1].Fields()
+		settings, _ := nodeinfo.ReadConfig(replies[1])
 		if bind, ok := settings["bind"]; ok && strings.Contains(s.clients, fmt.Sprintf(" addr=%s laddr=%s ", c.LocalAddr(), s.addr)) {
 			if s.bind = strings.Fields(bind); len(s.bind) == 0 {
 				s.bind = []string{"*", "-::*"} // the default, which Redis 6.2 shows as ""

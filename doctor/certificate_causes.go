@@ -33,7 +33,7 @@ func (s Snapshot) certificateCause(t Trouble) (symptom, cause string) {
 		sentinels = append(sentinels, r.sentinelAddr)
 	}
 	for _, r := range m.Replicas {
-		if r.Priority != 0 && (isDown(r) || s.isUnreachable(r)) {
+		if r.Priority != 0 && (flagsOf(r).Down || s.isUnreachable(r)) {
 			downReplicas = append(downReplicas, r.Address)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/replicalimit"
-	"holdfast/node"
 	"holdfast/sentinel"
 )
 
@@ -167,24 +166,6 @@ func memoryLimitsDiffer(a, b string) bool {
 // builtInModules are parts of newer servers that are listed as modules: vector sets in Redis 8, and
 // the script engine in Valkey 9.
 var builtInModules = []string{"vectorset", "lua"}
-
-// parseModules returns the sorted names in INFO modules, whose lines look like
-// module:name=search,ver=80001. It returns nil if the node refused the command.
-func parseModules(reply node.Reply) []string {
-	text, err := reply.Text()
-	if err != nil {
-		return nil
-	}
-	names := []string{}
-	for line := range strings.Lines(text) {
-		if fields, ok := strings.CutPrefix(strings.TrimSpace(line), "module:name="); ok {
-			name, _, _ := strings.Cut(fields, ",")
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
-}
 
 // checkModules reports modules that only one of the two nodes has.
 func checkModules(l *troubleList, name string, n, master Node) {

@@ -5,13 +5,14 @@ import (
 	"strings"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 )
 
 // evictionByUse returns the maxmemory-policy in INFO memory if the node evicts keys by how recently
 // or how often they were used, and otherwise "". Without maxmemory, no policy evicts anything.
-func evictionByUse(info map[string]string) string {
-	policy := info["maxmemory_policy"]
-	if info["maxmemory"] != "0" && (strings.HasSuffix(policy, "-lru") || strings.HasSuffix(policy, "-lfu")) {
+func evictionByUse(r nodeinfo.Resources) string {
+	policy := r.EvictionPolicy
+	if r.MaxMemory > 0 && (strings.HasSuffix(policy, "-lru") || strings.HasSuffix(policy, "-lfu")) {
 		return policy
 	}
 	return ""

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/internal/replicalimit"
 	"holdfast/proxy"
@@ -123,8 +124,7 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 	}
 }
 
-// isDown reports whether the Sentinels consider a replica down.
-func isDown(r sentinel.Replica) bool { return strings.Contains(r.Flags, "_down") }
+func flagsOf(r sentinel.Replica) nodeinfo.Flags { return nodeinfo.ParseFlags(r.Flags) }
 
 // isReplacingData reports whether r may be flushing its old data for a full copy, during which it
 // answers no one. With repl-diskless-load, it does that while the copy is still being sent.
@@ -135,7 +135,7 @@ func isReplacingData(r sentinel.Replica) bool {
 // isEligible reports whether the Sentinels would promote r. That does not depend on its link, which
 // is down in every failover after a crash.
 func isEligible(r sentinel.Replica) bool {
-	return !isDown(r) && r.Priority != 0 && r.Refused == "" && r.Role != "master"
+	return !flagsOf(r).Down && r.Priority != 0 && r.Refused == "" && r.Role != "master"
 }
 
 func listsReplica(replicas []sentinel.Replica, addr string) bool {
@@ -148,7 +148,7 @@ func ReplicaProblem(r sentinel.Replica) string {
 	switch {
 	case r.Loading:
 		return "is flushing its old data or loading a full copy"
-	case isDown(r) && !isReplacingData(r):
+	case flagsOf(r).Down && !isReplacingData(r):
 		return "does not answer the Sentinels"
 	case r.Sync != "" && r.Sync != "online":
 		return "is copying the whole data set"
@@ -178,7 +178,7 @@ func (s Snapshot) justFailedOver(m sentinel.MasterStats) bool {
 // after a switchover. The leader switches last, so it is left out.
 func (s Snapshot) startedDuringFailover(m sentinel.MasterStats) bool {
 	reports := slices.DeleteFunc(s.trustedReports(m), func(r masterReport) bool {
-		return r.Address != m.View.Master || strings.Contains(r.Flags, "failover_in_progress")
+		return r.Address != m.View.Master || r.flags().FailingOver
 	})
 	return m.View.Epoch > 0 && len(m.Failovers) == 0 && len(reports) > 0 && !slices.ContainsFunc(reports, func(r masterReport) bool {
 		return s.Now.Sub(r.RoleSince) >= failoverSettleTime || r.RoleSince.After(m.View.Since)
@@ -197,7 +197,7 @@ func (s Snapshot) listedReplicas(m sentinel.MasterStats) []sentinel.Replica {
 	replicas := slices.Clone(replicalimit.First(m.Replicas))
 	for _, report := range s.trustedReports(m) {
 		for _, r := range report.Replicas {
-			if len(replicas) < replicalimit.Examined && report.Address == m.View.Master && isDown(r) && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
+			if len(replicas) < replicalimit.Examined && report.Address == m.View.Master && flagsOf(r).Down && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
 				replicas = append(replicas, r)
 			}
 		}
@@ -214,7 +214,7 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	if !s.noSentinelAnswers(m) { // otherwise the list and its flags are out of date
 		replicas := s.listedReplicas(m)
 		for _, r := range replicas {
-			if !settling || isDown(r) || s.isUnreachable(r) { // a failover explains only a missing link
+			if !settling || flagsOf(r).Down || s.isUnreachable(r) { // a failover explains only a missing link
 				s.checkReplica(l, m, r)
 			}
 		}
@@ -231,7 +231,7 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 // Sentinels consider it down only after down-after-milliseconds, and count anew after a failover.
 func (s Snapshot) isUnreachable(r sentinel.Replica) bool {
 	n := s.findNode(r.Address)
-	return strings.Contains(r.Flags, "disconnected") && r.Sync == "" && n.Fault != "" && !errorCode.MatchString(n.Fault)
+	return flagsOf(r).Disconnected && r.Sync == "" && n.Fault != "" && !errorCode.MatchString(n.Fault)
 }
 
 // checkPromotion reports a master that none of its replicas could replace.
@@ -239,7 +239,7 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 	name, masterUp := m.View.Name, s.isMasterUp(m)
 	switch {
 	case slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return isEligible(r) && (!masterUp || ReplicaProblem(r) == "") }):
-	case len(replicas) == 0 && s.anySentinelReports(name, "_down"):
+	case len(replicas) == 0 && slices.ContainsFunc(s.masterReports(name), func(r masterReport) bool { return r.flags().Down }):
 		// Sentinels cannot discover replicas of a master that they cannot reach.
 	case len(replicas) == 0 && !masterUp:
 		l.add("promotion-impossible", name, "", "the Sentinels know no replica of master %s, so no failover from %s is possible", name, m.View.Master)
@@ -252,14 +252,14 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 	case !slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return r.Priority != 0 }):
 		trouble := l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; give at least one a priority above 0", name, m.View.Master)
 		// If the master is down, this replica is promoted at once, so it must have the most data.
-		if best := slices.MaxFunc(replicas, func(a, b sentinel.Replica) int { return cmp.Compare(a.Offset, b.Offset) }); !isDown(best) && best.Role != "master" {
+		if best := slices.MaxFunc(replicas, func(a, b sentinel.Replica) int { return cmp.Compare(a.Offset, b.Offset) }); !flagsOf(best).Down && best.Role != "master" {
 			s.suggestSetting(trouble, m, "replica-priority", "100", best.Address)
 		}
 	default:
 		r := replicas[0]
 		reason := cmp.Or(r.Refused, ReplicaProblem(r), "has replica-priority 0")
 		switch {
-		case isDown(r) && s.findNode(r.Address).errorReply() != "":
+		case flagsOf(r).Down && s.findNode(r.Address).errorReply() != "":
 			reason = "answers with an error"
 		case masterUp && isReplacingData(r):
 			reason = ReplicaProblem(r)
@@ -331,7 +331,7 @@ func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
 			trouble := l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and %s; give all replicas the same replica-priority", listener.Address, name, risk)
 			var addrs []string
 			for _, r := range m.Replicas {
-				if r.Priority != 100 && !isDown(r) {
+				if r.Priority != 100 && !flagsOf(r).Down {
 					addrs = append(addrs, r.Address)
 				}
 			}
@@ -353,7 +353,7 @@ const maxLagBytes = 64 << 20
 // is now known, or "" if there is none.
 func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
 	switch i := slices.IndexFunc(m.Replicas, func(o sentinel.Replica) bool { return o.RunID == r.RunID && o.LinkUp && o.Address != r.Address }); {
-	case r.LinkUp && (!isDown(r) || r.Sync != "") || r.RunID == "": // a Sentinel keeps the last link status of a replica that is down
+	case r.LinkUp && (!flagsOf(r).Down || r.Sync != "") || r.RunID == "": // a Sentinel keeps the last link status of a replica that is down
 		return ""
 	case r.RunID == m.View.RunID:
 		return m.View.Master
@@ -371,16 +371,16 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 	case currentAddr != "":
 		trouble := l.add("replica-twice", name, r.Address, "the Sentinels list %s as a replica of %s, but that node's address is now %s, so after promoting it they would make it a replica of itself", r.Address, name, currentAddr)
 		s.suggestReset(trouble, m, r.Address)
-	case isDown(r) && n.errorReply() != "":
+	case flagsOf(r).Down && n.errorReply() != "":
 		l.add("replica-down", name, r.Address, "replica %s of %s is running, but the Sentinels consider it down and cannot promote it, because it answers with an error: %s", r.Address, name, n.errorReply())
 	case masterUp && isReplacingData(r):
 		if !s.checkStuckReplica(l, m, r) {
 			addReplicaSyncing(l, name, r.Address, reason)
 		}
-	case isDown(r) && (masterUp && r.LinkUp && r.Sync == "online" || n.answered()):
+	case flagsOf(r).Down && (masterUp && r.LinkUp && r.Sync == "online" || n.answered()):
 		l.add("replica-down", name, r.Address, "replica %s of %s is running but does not answer the Sentinels, so they cannot promote it; check the address it announces (replica-announce-ip, replica-announce-port), the Sentinels' password for it (sentinel auth-pass) and the firewall", r.Address, name)
-	case isDown(r) || s.isUnreachable(r):
-		if trouble := l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name); isDown(r) {
+	case flagsOf(r).Down || s.isUnreachable(r):
+		if trouble := l.add("replica-down", name, r.Address, "replica %s of %s does not answer the Sentinels; start it if it is stopped", r.Address, name); flagsOf(r).Down {
 			s.suggestReset(trouble, m, r.Address)
 		}
 	case !masterUp:
@@ -467,7 +467,7 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 // sentinelsReach reports whether the Sentinels, as far as they know now, reach the replica at addr.
 func (s Snapshot) sentinelsReach(m sentinel.MasterStats, addr string) bool {
 	return !s.noSentinelAnswers(m) && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool {
-		return r.Address == addr && !isDown(r) && !strings.Contains(r.Flags, "disconnected")
+		return r.Address == addr && !flagsOf(r).Down && !flagsOf(r).Disconnected
 	})
 }
 

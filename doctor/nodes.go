@@ -3,15 +3,14 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"maps"
 	"net"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/replicalimit"
 	"holdfast/node"
 	"holdfast/sentinel"
@@ -117,7 +116,7 @@ func (p *NodePoller) Poll(ctx context.Context) {
 		polled := []polledNode{p.pollNode(ctx, v.Name, v.Master, v.Serving() || m.Abandoned.Times > 0)}
 		for _, replica := range replicalimit.First(m.Replicas) {
 			// A replica that is down but connected may be running and answer with an error.
-			if gone := isDown(replica) && strings.Contains(replica.Flags, "disconnected"); !gone && replica.Address != v.Master {
+			if gone := flagsOf(replica).Down && flagsOf(replica).Disconnected; !gone && replica.Address != v.Master {
 				polled = append(polled, p.pollNode(ctx, v.Name, replica.Address, false))
 			}
 		}
@@ -139,54 +138,19 @@ type polledNode struct {
 	Node
 	masterauth *config.Login      // the login it uses for its master; nil if unknown
 	users      map[string]aclUser // nil if unknown
-	info       map[string]string  // the fields of INFO
+	info       nodeinfo.Info
 }
 
 // pollNode queries one node. If checkWrites is set, it also tries a write that changes nothing.
 func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrites bool) polledNode {
 	n := polledNode{Node: Node{Address: addr, Master: name}}
-	commands := [][]string{{"INFO", "memory"}, {"INFO", "persistence"}, {"INFO", "clients"}, {"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...),
-		{"INFO", "modules"}, {"INFO", "server"}, {"INFO", "replication"}, {"INFO", "stats"}}
 	err := p.servers.WithConn(ctx, addr, p.logins[name], p.timeout, func(c *node.Conn) error {
 		n.ViaLoopback = isLoopbackConn(c)
-		replies, err := c.Pipeline(append(commands, configGetCommands(polledSettings)...)...)
-		if err != nil {
+		if err := n.query(c); err != nil {
 			return err
 		}
-		info := make(map[string]string)
-		if err := replies[0].Info(info); err != nil && !strings.HasPrefix(err.Error(), "NOPERM") {
-			return err
-		}
-		for _, reply := range slices.Concat(replies[1:3], replies[6:len(commands)]) {
-			_ = reply.Info(info)
-		}
-		n.info, n.Role, n.Modules = info, info["role"], parseModules(replies[5])
-		n.EvictsByUse = evictionByUse(info)
-		n.Loading = info["loading"] == "1"
-		n.Version = cmp.Or(node.ParseVersion(info), c.Greeting.Version())
-		n.Clients, _ = strconv.Atoi(info["connected_clients"])
-		n.Overfull, n.Unsaved = exceedsMaxmemory(info), info["rdb_last_bgsave_status"] == "err" || info["aof_last_write_status"] == "err"
-		if aclRules, err := replies[3].Strings(); err == nil {
-			n.users, n.AuthOptional = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules)
-		}
-		commandInfo, _ := replies[4].List()
-		for i, command := range commandInfo {
-			if details, _ := command.List(); len(details) == 0 && len(commandInfo) == len(promotionCommands) {
-				n.Missing = append(n.Missing, promotionCommands[i])
-			}
-		}
-		for _, reply := range replies[len(commands):] {
-			if fields, err := reply.Fields(); err == nil {
-				if n.Settings == nil {
-					n.Settings = make(map[string]string)
-				}
-				maps.Copy(n.Settings, fields)
-			}
-		}
-		if replies, err := c.Pipeline([]string{"PING"}, []string{"INFO", "server"}); err == nil && replies[1].Info(info) == nil {
-			file, known := info["config_file"]
-			n.PingError, n.NoConfigFile = writeRefusal(replies[0].Err()), known && file == ""
-		}
+		_, err := c.Do("PING")
+		n.PingError = writeRefusal(err)
 		if checkWrites {
 			_, err = c.Do("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error
 			n.NoWrites = writeRefusal(err)
@@ -209,12 +173,42 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 	return n
 }
 
+// query reads the node's state, settings, users and commands in one round trip. What holdfast's
+// login may not read stays unknown.
+func (n *polledNode) query(c *node.Conn) error {
+	others := append(nodeinfo.InfoCommands("modules"), []string{"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...))
+	sections := nodeinfo.InfoCommands("memory", "persistence", "clients", "server", "replication", "stats")
+	replies, err := c.Pipeline(slices.Concat(others, sections, nodeinfo.ConfigCommands(polledSettings...))...)
+	if err != nil {
+		return err
+	}
+	modules, users, commands, replies := replies[0], replies[1], replies[2], replies[len(others):]
+	info, err := nodeinfo.Read(replies[:len(sections)]...)
+	if err != nil && !strings.HasPrefix(err.Error(), "NOPERM") {
+		return err
+	}
+	n.info, n.Role, n.Loading, n.Version = info, info.Role, info.Loading, cmp.Or(info.Version, c.Greeting.Version())
+	r := info.Resources
+	n.Clients, n.Unsaved, n.NoConfigFile = r.Clients, r.SaveFailed, r.NoConfigFile
+	n.Overfull, n.EvictsByUse = exceedsMaxmemory(r), evictionByUse(r)
+	n.Modules = nodeinfo.ReadModules(modules)
+	n.Settings, _ = nodeinfo.ReadConfig(replies[len(sections):]...)
+	if aclRules, err := users.Strings(); err == nil {
+		n.users, n.AuthOptional = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules)
+	}
+	commandInfo, _ := commands.List()
+	for i, command := range commandInfo {
+		if details, _ := command.List(); len(details) == 0 && len(commandInfo) == len(promotionCommands) {
+			n.Missing = append(n.Missing, promotionCommands[i])
+		}
+	}
+	return nil
+}
+
 // exceedsMaxmemory reports whether INFO memory shows usage well above maxmemory. The margin is
 // needed because a cache that evicts keys is always near the limit.
-func exceedsMaxmemory(info map[string]string) bool {
-	used, _ := strconv.ParseFloat(info["used_memory"], 64)
-	maxmemory, _ := strconv.ParseFloat(info["maxmemory"], 64)
-	return maxmemory > 0 && used > 1.2*maxmemory
+func exceedsMaxmemory(r nodeinfo.Resources) bool {
+	return r.MaxMemory > 0 && float64(r.UsedMemory) > 1.2*float64(r.MaxMemory)
 }
 
 // writeRefusal returns the text of err if it means that the master refuses all writes, or "".
@@ -253,15 +247,6 @@ func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 		}
 		n.Unknown = differingUsers(*n, master)
 	}
-}
-
-// configGetCommands returns one CONFIG GET per setting, because several settings in one command
-// require Redis 7.
-func configGetCommands(settings []string) (commands [][]string) {
-	for _, name := range settings {
-		commands = append(commands, []string{"CONFIG", "GET", name})
-	}
-	return commands
 }
 
 // masterauthError logs in to a node as a replica would. It returns why the login was rejected, or

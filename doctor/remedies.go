@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/sentinel"
 )
 
@@ -20,7 +21,7 @@ import (
 // that it is up and that no failover is under way.
 func (s Snapshot) isStable(m sentinel.MasterStats) bool {
 	return m.View.Serving() && !m.Affirmed.IsZero() && !s.justFailedOver(m) && !slices.ContainsFunc(s.trustedReports(m), func(r masterReport) bool {
-		return r.Address != m.View.Master || r.Flags != "master"
+		return r.Address != m.View.Master || r.Flags == "" || r.flags() != nodeinfo.Flags{}
 	})
 }
 
@@ -182,14 +183,14 @@ func (s Snapshot) resetObstacle(m sentinel.MasterStats) string {
 	reports := s.trustedReports(m)
 	for _, report := range reports {
 		if report.Alone && len(reports) > 1 || slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool {
-			return r.LinkUp && !isDown(r) && !listsReplica(report.Replicas, r.Address)
+			return r.LinkUp && !flagsOf(r).Down && !listsReplica(report.Replicas, r.Address)
 		}) {
 			return "do not reset a Sentinel until " + report.sentinelAddr + " has discovered the replicas and the other Sentinels"
 		}
 	}
 	for _, r := range s.listedReplicas(m) {
 		// Only a Sentinel that lists an old master, or one of its replicas, reconfigures it.
-		if (!r.LinkUp || isDown(r)) && r.Master != m.View.Master && currentAddress(m, r) == "" {
+		if (!r.LinkUp || flagsOf(r).Down) && r.Master != m.View.Master && currentAddress(m, r) == "" {
 			return "reset the Sentinels, one at a time, only if " + r.Address + " will never return, because they would no longer make it a replica of the current master"
 		}
 	}
@@ -200,7 +201,7 @@ func (s Snapshot) resetObstacle(m sentinel.MasterStats) string {
 // skips the Sentinels' vote, so it is suggested only if enough of them see the master down.
 func (s Snapshot) suggestFailover(t *Trouble, m sentinel.MasterStats) {
 	reports := s.trustedReports(m)
-	down := slices.DeleteFunc(slices.Clone(reports), func(r masterReport) bool { return r.Address != m.View.Master || !strings.Contains(r.Flags, "_down") })
+	down := slices.DeleteFunc(slices.Clone(reports), func(r masterReport) bool { return r.Address != m.View.Master || !r.flags().Down })
 	leader := slices.IndexFunc(down, func(r masterReport) bool { return slices.ContainsFunc(r.Replicas, isEligible) })
 	s.suggestSentinelQuery(t, m, "MASTER")
 	switch {
@@ -212,7 +213,7 @@ func (s Snapshot) suggestFailover(t *Trouble, m sentinel.MasterStats) {
 		t.addText("; force a failover only if you know that %s is stopped, because it may still serve other clients", m.View.Master)
 	case leader < 0:
 		t.addText("; start %s again, or make a replica eligible for promotion", m.View.Master)
-	case slices.ContainsFunc(reports, func(r masterReport) bool { return strings.Contains(r.Flags, "failover_in_progress") }):
+	case slices.ContainsFunc(reports, func(r masterReport) bool { return r.flags().FailingOver }):
 		t.addText("; the Sentinels are attempting a failover, so wait for its result")
 	default:
 		t.addText("; start %s again, or force a failover", m.View.Master)

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -126,7 +127,7 @@ func (s Snapshot) checkAgainstView(l *troubleList, sn sentinel.SentinelStats, m 
 				sn.Address, r.Address, v.Name, r.Epoch, v.Master, v.Epoch).
 				withCommand("%s SENTINEL MASTER %s", s.sentinelCLI().at(sn.Address), v.Name)
 		}
-		if r.Address == v.Master && strings.Contains(r.Flags, "_down") {
+		if r.Address == v.Master && nodeinfo.ParseFlags(r.Flags).Down {
 			s.checkBlindSentinel(l, sn, m)
 		}
 	}
@@ -148,11 +149,6 @@ func (s Snapshot) checkBlindSentinel(l *troubleList, sn sentinel.SentinelStats, 
 	}
 }
 
-// anySentinelReports reports whether a connected Sentinel has flag among its flags for the master.
-func (s Snapshot) anySentinelReports(master, flag string) bool {
-	return slices.ContainsFunc(s.masterReports(master), func(r masterReport) bool { return strings.Contains(r.Flags, flag) })
-}
-
 // noSentinelAnswers reports whether all Sentinels of m have stopped reporting on it.
 func (s Snapshot) noSentinelAnswers(m sentinel.MasterStats) bool {
 	return len(s.Sentinel.Sentinels) > 0 && len(s.trustedReports(m)) == 0
@@ -163,6 +159,8 @@ type masterReport struct {
 	sentinelAddr, sentinelID string
 	sentinel.Report
 }
+
+func (r masterReport) flags() nodeinfo.Flags { return nodeinfo.ParseFlags(r.Flags) }
 
 // masterReports returns the reports of all connected Sentinels that know the named master.
 func (s Snapshot) masterReports(name string) (reports []masterReport) {
@@ -317,9 +315,10 @@ const abandonedWindow = time.Minute
 // will try again. They wait twice failover-timeout before that.
 func (s Snapshot) keepsAbandoning(m sentinel.MasterStats) bool {
 	a := m.Abandoned
+	agreedDown := slices.ContainsFunc(s.masterReports(m.View.Name), func(r masterReport) bool { return r.flags().AgreedDown })
 	return a.Times > 0 && (s.Now.Sub(a.Last) <= abandonedWindow ||
 		!m.Unserved.IsZero() && a.Last.After(m.Unserved) ||
-		!m.Affirmed.IsZero() && s.anySentinelReports(m.View.Name, "o_down")) // such a master is served between the attempts
+		!m.Affirmed.IsZero() && agreedDown) // such a master is served between the attempts
 }
 
 // describeAbandoned returns the text of failover-abandoned up to the cause.

@@ -3,9 +3,9 @@ package doctor
 import (
 	"context"
 	"slices"
-	"strconv"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/sentinel"
 )
 
@@ -63,7 +63,7 @@ func (p *NodePoller) pollUnlistedOldMaster(ctx context.Context, m sentinel.Maste
 	if !found || time.Since(f.Served) > oldMasterSearchTime && (Snapshot{Nodes: p.Nodes()}).findNode(f.From).Role != "master" {
 		return nil
 	}
-	if n := p.pollNode(ctx, m.View.Name, f.From, false); n.Role == "master" && n.info["master_replid"] == master.info["master_replid2"] {
+	if n := p.pollNode(ctx, m.View.Name, f.From, false); n.Role == "master" && n.info.History.ID == master.info.History.PrevID {
 		return []Node{n.Node}
 	}
 	return nil
@@ -112,28 +112,27 @@ type fullCopies struct {
 	baseline    int    // the master's sync_full when the link was first seen down
 	started     int    // its increase since then
 	attempted   bool   // the replica has asked for a copy
-	received    string // the replica's total_net_repl_input_bytes
+	received    int64  // the replica's total_net_repl_input_bytes
 }
 
 // failing reports whether more copies were started than one for each replica and a retry explain.
 func (c fullCopies) failing(replicas int) bool { return c.attempted && c.started > max(replicas, 2) }
 
-// next returns the count after a poll that gave these INFO fields. copying says that the master
+// next returns the count after a poll that gave this INFO. copying says that the master
 // lists the replica as waiting for a copy or receiving one.
-func (c fullCopies) next(replica, master map[string]string, copying bool) fullCopies {
-	total, err := strconv.Atoi(master["sync_full"])
+func (c fullCopies) next(replica, master nodeinfo.Info, copying bool) fullCopies {
+	total, received := master.FullSyncs, replica.ReceivedBytes
 	switch {
-	case err != nil || replica["role"] == "":
+	case !master.HasFullSyncs || replica.Role == "":
 		return c // a poll failed, perhaps because of the copying
-	case replica["master_link_status"] != "down":
+	case !replica.LinkDown:
 		return fullCopies{}
 	}
-	received := replica["total_net_repl_input_bytes"]
-	if c.masterRunID != master["run_id"] || total < c.baseline { // CONFIG RESETSTAT clears the counter
-		c = fullCopies{masterRunID: master["run_id"], baseline: total, received: received}
+	if c.masterRunID != master.RunID || total < c.baseline { // CONFIG RESETSTAT clears the counter
+		c = fullCopies{masterRunID: master.RunID, baseline: total, received: received}
 	}
 	c.started = total - c.baseline
-	c.attempted = c.attempted || copying || replica["master_sync_in_progress"] == "1" || received != c.received
+	c.attempted = c.attempted || copying || replica.Syncing || received != c.received
 	return c
 }
 

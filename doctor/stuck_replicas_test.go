@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -148,9 +149,9 @@ func TestFullCopiesThatDoNotFail(t *testing.T) {
 		"only other replicas ask":       {false, "a", 50, 2},
 		"the counter of another master": {true, "b", 50, 2},
 	} {
-		replica := map[string]string{"role": "slave", "master_link_status": "down"}
-		copies := fullCopies{}.next(replica, map[string]string{"run_id": "a", "sync_full": "10"}, c.copying).
-			next(replica, map[string]string{"run_id": c.runID, "sync_full": strconv.Itoa(c.total)}, c.copying)
+		replica := nodeinfo.Parse(map[string]string{"role": "slave", "master_link_status": "down"})
+		copies := fullCopies{}.next(replica, nodeinfo.Parse(map[string]string{"run_id": "a", "sync_full": "10"}), c.copying).
+			next(replica, nodeinfo.Parse(map[string]string{"run_id": c.runID, "sync_full": strconv.Itoa(c.total)}), c.copying)
 		if copies.failing(c.replicas) {
 			t.Errorf("%s: %+v counts as failing", name, copies)
 		}

@@ -2,9 +2,9 @@ package health
 
 import (
 	"slices"
-	"strings"
 	"time"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/sentinel"
 )
 
@@ -33,7 +33,7 @@ func (l loss) isUnmonitored(m sentinel.MasterStats, sentinels []sentinel.Sentine
 // isDead reports whether enough Sentinels for a failover consider m down.
 func isDead(m sentinel.MasterStats, sentinels []sentinel.SentinelStats) bool {
 	return !m.View.Serving() && max(m.NeededSentinels, 1) <=
-		countReports(m, sentinels, func(r sentinel.Report) bool { return r.Address == m.View.Master && strings.Contains(r.Flags, "s_down") })
+		countReports(m, sentinels, func(r sentinel.Report) bool { return r.Address == m.View.Master && nodeinfo.ParseFlags(r.Flags).Down })
 }
 
 // countReports returns how many connected Sentinels have a matching report on m.

@@ -24,6 +24,8 @@ type Info struct {
 	Loading bool
 	Keys    int64 // in all databases; -1 if unknown. It needs the sections persistence and keyspace.
 
+	Resources Resources
+
 	History         History
 	HasStream       bool  // History.ID is a valid replication id
 	Offset          int64 // master_repl_offset
@@ -36,7 +38,8 @@ type Info struct {
 	HasMinReplicas bool // min-replicas-to-write is in effect
 	GoodReplicas   int  // replicas that count for it
 	FullSyncs      int  // full copies that it has been asked for
-	DeniedSyncs    int  // partial resynchronizations that it has denied
+	HasFullSyncs   bool
+	DeniedSyncs    int // partial resynchronizations that it has denied
 
 	// The node as a replica.
 	Master           string // host:port as configured
@@ -46,8 +49,10 @@ type Info struct {
 	Empty            bool          // it has no position in any replication stream; see NoOffset
 	Priority         int
 	HasPriority      bool
-	Hidden           bool // replica-announced no
-	Writable         bool // replica-read-only no
+	Hidden           bool  // replica-announced no
+	Writable         bool  // replica-read-only no
+	Syncing          bool  // it is receiving a full copy
+	ReceivedBytes    int64 // from all its masters; since Redis 7
 }
 
 // NoOffset is the slave_repl_offset of a replica whose link is down and that has no position in a
@@ -80,10 +85,11 @@ func Parse(fields map[string]string) Info {
 		History: parseHistory(fields), Offset: number("master_repl_offset"),
 		Backlog: Backlog{number("repl_backlog_first_byte_offset"), number("repl_backlog_histlen") >= number("repl_backlog_size")},
 
-		Links: parseLinks(fields), FullSyncs: int(number("sync_full")), DeniedSyncs: int(number("sync_partial_err")),
+		Links: parseLinks(fields), DeniedSyncs: int(number("sync_partial_err")),
 
 		LinkUp: fields["master_link_status"] == "up", LinkDown: fields["master_link_status"] == "down", ReplicaOffset: number("slave_repl_offset"),
 		Hidden: fields["replica_announced"] == "0", Writable: fields["slave_read_only"] == "0",
+		Syncing: fields["master_sync_in_progress"] == "1", ReceivedBytes: number("total_net_repl_input_bytes"),
 	}
 	applied := fields["slave_repl_offset"]
 	if i.Role == "master" {
@@ -92,6 +98,8 @@ func Parse(fields map[string]string) Info {
 	i.HasOffset = applied == strconv.FormatInt(i.AppliedOffset(), 10)
 	i.HasStream = StreamID(i.History.ID) != 0
 	i.GoodReplicas, i.HasMinReplicas = parseCount(fields["min_slaves_good_slaves"])
+	i.Resources = parseResources(fields)
+	i.FullSyncs, i.HasFullSyncs = parseCount(fields["sync_full"])
 	i.Priority, i.HasPriority = parseCount(fields["slave_priority"])
 	if seconds, ok := parseCount(fields["uptime_in_seconds"]); ok {
 		i.Uptime = time.Duration(seconds)*time.Second + time.Second
