@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/replicalimit"
 	"holdfast/node"
 )
 
@@ -26,8 +27,7 @@ type ServerCertificates struct {
 }
 
 const (
-	maxInspectedReplicas = 20 // per master, because a Sentinel can report any number
-	maxInspections       = 16 // at the same time
+	maxInspections = 16 // at the same time
 
 	// certificateRetention is how long the certificates of a server that does not reply stay in Stats,
 	// so that a timeout does not look like a renewal.
@@ -76,7 +76,7 @@ func (g *Group) InspectCertificates(ctx context.Context) {
 		name := m.View.Name
 		login := g.trackers[name].prober.login
 		inspect(g.nodes, name, m.View.Master, login)
-		for _, r := range m.Replicas[:min(len(m.Replicas), maxInspectedReplicas)] {
+		for _, r := range replicalimit.First(m.Replicas) {
 			inspect(g.nodes, name, r.Address, login)
 		}
 	}

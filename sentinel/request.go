@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/internal/replicalimit"
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
@@ -140,7 +141,7 @@ func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[strin
 	}
 	p := r.t.prober
 	p.timeout = min(p.timeout, checkTimeout)
-	results := make([]machine.Probe, min(len(addrs), 1+maxQueriedReplicas))
+	results := make([]machine.Probe, min(len(addrs), 1+replicalimit.Examined))
 	var wg sync.WaitGroup
 	for i := range results {
 		wg.Go(func() { results[i] = p.probe(ctx, addrs[i]) })

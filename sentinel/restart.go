@@ -4,11 +4,9 @@ import (
 	"context"
 	"sync"
 
+	"holdfast/internal/replicalimit"
 	"holdfast/sentinel/internal/machine"
 )
-
-// maxQueriedReplicas limits the replicas to query, because a Sentinel can list any number.
-const maxQueriedReplicas = 32
 
 // queryAfterRestart queries the replicas and then the master. With this order, a replica that has
 // discarded its data by the time it replies is already counted in the master's sync_partial_err. It
@@ -17,7 +15,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 	if len(replicas) == 0 {
 		return s
 	}
-	s.Replicas = make([]machine.Probe, min(len(replicas), maxQueriedReplicas))
+	s.Replicas = make([]machine.Probe, min(len(replicas), replicalimit.Examined))
 	var wg sync.WaitGroup
 	for i := range s.Replicas {
 		wg.Go(func() {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/internal/plural"
 	"holdfast/sentinel/internal/machine"
 )
 
@@ -255,7 +256,7 @@ func (s *switchover) awaitOffsets(ctx context.Context) error {
 		}
 	}
 	s.ackedOffset = master.AppliedOffset()
-	s.progressf("replicated: %s caught up to offset %d", machine.Plural(len(s.candidates), "replica"), master.AppliedOffset())
+	s.progressf("replicated: %s caught up to offset %d", plural.Count(len(s.candidates), "replica"), master.AppliedOffset())
 	return nil
 }
 

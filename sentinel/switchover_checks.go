@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/plural"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
@@ -112,7 +113,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		}
 		candidate.Announced = machine.AnnouncedName(r)
 		s.candidates = append(s.candidates, candidate)
-		s.progressf("replica %s is online, %s behind", r.Address, machine.Plural(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
+		s.progressf("replica %s is online, %s behind", r.Address, plural.Count(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
 	}
 	if len(s.candidates) == 0 {
 		return fmt.Errorf("no replica of %s can take over", s.oldView.Master)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast/internal/plural"
 	"holdfast/sentinel/internal/machine"
 )
 
@@ -35,10 +36,10 @@ func (s *switchover) reportCopies() {
 		}
 	}
 	if s.demoted && following == expected {
-		s.progressf("%d of %s following %s; full copies: %d", following, machine.Plural(expected, "replica"), master, copies)
+		s.progressf("%d of %s following %s; full copies: %d", following, plural.Count(expected, "replica"), master, copies)
 		return
 	}
-	s.progressf("%d of %s following %s; full copies so far: %d", following, machine.Plural(len(nodes)-1, "replica"), master, copies)
+	s.progressf("%d of %s following %s; full copies so far: %d", following, plural.Count(len(nodes)-1, "replica"), master, copies)
 }
 
 // countFollowers returns how many nodes have loaded the data of master and replicate directly from it.

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"holdfast/internal/plural"
 )
 
 // For about eleven seconds after a failover, an old master that is still alive reports role:master
@@ -38,9 +40,9 @@ func (d Demotion) UnsafeReason(oldProbe, newProbe Probe) string {
 	case oldProbe.History.ID == "" || newProbe.History.PrevID != oldProbe.History.ID && newProbe.History.ID != oldProbe.History.ID:
 		return fmt.Sprintf("the data on %s was not replicated from %s", d.NewMaster, d.OldMaster)
 	case newProbe.History.PrevID == oldProbe.History.ID && newProbe.History.PrevOffset < d.AckedOffset:
-		return fmt.Sprintf("%s is missing %s that another replica of %s had received", d.NewMaster, Plural(d.AckedOffset-newProbe.History.PrevOffset, "byte"), d.OldMaster)
+		return fmt.Sprintf("%s is missing %s that another replica of %s had received", d.NewMaster, plural.Count(d.AckedOffset-newProbe.History.PrevOffset, "byte"), d.OldMaster)
 	case oldProbe.Keys > 0 && newProbe.Keys == 0:
-		return fmt.Sprintf("%s is empty and %s has %s", d.NewMaster, d.OldMaster, Plural(oldProbe.Keys, "key"))
+		return fmt.Sprintf("%s is empty and %s has %s", d.NewMaster, d.OldMaster, plural.Count(oldProbe.Keys, "key"))
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/plural"
 )
 
 // isPromotedReplica reports whether the last probe of addr shows a master that was a replica of the
@@ -149,7 +150,7 @@ func (m *Machine) checkNewMasterLineage(p Probe) {
 	if lost := p.History.MissingBytes(last.history(), last.Offset); lost > 0 {
 		m.lineage.LostBytes += uint64(lost)
 		m.outage.Lost = lost
-		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.Addr, Plural(lost, "byte"), last.Address)
+		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.Addr, plural.Count(lost, "byte"), last.Address)
 	}
 }
 

@@ -37,11 +37,3 @@ func (m *Machine) queueLog(warn bool, kind, format string, args ...any) *LogEntr
 	m.logQueue = append(m.logQueue, LogEntry{Warn: warn, Kind: kind, Text: fmt.Sprintf(format, args...)})
 	return &m.logQueue[len(m.logQueue)-1]
 }
-
-// Plural formats a count with its noun: "1 key", "2 keys".
-func Plural[N int | int64](n N, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"holdfast/internal/replicalimit"
 )
 
 // Sentinels before 6.2 are identified by address. Such a leader is still trusted after an aborted
@@ -35,11 +37,11 @@ func TestLeaderWithoutIDFencesAgainAfterAbort(t *testing.T) {
 // Lists from Sentinels are capped. Ten thousand peers would cost the state machine 0.3 s for each
 // input.
 func TestPeerAndReplicaListsAreBounded(t *testing.T) {
-	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*maxListedReplicas)
+	list := slices.Repeat([]map[string]string{{"ip": "10.0.0.1", "port": "1"}}, 2*replicalimit.Listed)
 	var r Report
 	r.ParsePeers(list, net.JoinHostPort)
 	r.ParseReplicas(list, net.JoinHostPort)
-	if len(r.Peers) != MaxSentinels || len(r.Replicas) != maxListedReplicas {
-		t.Errorf("got %d peers and %d replicas, want maxSentinels and maxListedReplicas", len(r.Peers), len(r.Replicas))
+	if len(r.Peers) != MaxSentinels || len(r.Replicas) != replicalimit.Listed {
+		t.Errorf("got %d peers and %d replicas, want maxSentinels and replicalimit.Listed", len(r.Peers), len(r.Replicas))
 	}
 }

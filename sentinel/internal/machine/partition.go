@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"holdfast/internal/plural"
 )
 
 // On the minority side of a partition, holdfast cannot reach the Sentinels and the master has lost
@@ -121,7 +123,7 @@ func (m *Machine) partitionReason(t Tally) string {
 	if remaining*2 >= expected || !m.silentMayElect(t) {
 		return ""
 	}
-	return fmt.Sprintf("%s, and %s has %d of %s left: holdfast may be on the minority side of a network partition", reason, m.addr, remaining, Plural(expected, "replica"))
+	return fmt.Sprintf("%s, and %s has %d of %s left: holdfast may be on the minority side of a network partition", reason, m.addr, remaining, plural.Count(expected, "replica"))
 }
 
 // silentMayElect reports whether the Sentinels that do not answer could elect a failover leader among

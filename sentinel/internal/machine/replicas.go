@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/replicalimit"
 )
 
 // Replica describes a replica of a master. The data comes from the Sentinels, which query the
@@ -42,13 +43,9 @@ type Replica struct {
 // DefaultPriority is Redis' default replica-priority.
 const DefaultPriority = 100
 
-// maxListedReplicas limits the replicas read from one Sentinel, because every state machine input
-// examines all of them.
-const maxListedReplicas = 1000
-
 // ParseReplicas parses the reply to SENTINEL REPLICAS.
 func (r *Report) ParseReplicas(list []map[string]string, resolve ResolveFunc) {
-	for _, fields := range list[:min(len(list), maxListedReplicas)] {
+	for _, fields := range list[:min(len(list), replicalimit.Listed)] {
 		replica := Replica{
 			Address:   resolve(fields["ip"], fields["port"]),
 			RunID:     fields["runid"],

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"holdfast/internal/plural"
 )
 
 // Sentinel ranks the replicas by priority, and then by the offsets in its last INFO, which can be
@@ -208,7 +210,7 @@ func checkRanking(c ClusterState, r Report, best Probe) error {
 			return other.Offset == best.ReplicaOffset && other.Priority <= listed.Priority
 		}
 		if !slices.ContainsFunc(eligible, outranks) {
-			return fmt.Errorf("the Sentinel at %s could promote %s, which has %s less than %s (see replica-priority)", r.Via, listed.Address, Plural(best.ReplicaOffset-listed.Offset, "byte"), best.Addr)
+			return fmt.Errorf("the Sentinel at %s could promote %s, which has %s less than %s (see replica-priority)", r.Via, listed.Address, plural.Count(best.ReplicaOffset-listed.Offset, "byte"), best.Addr)
 		}
 	}
 	return nil

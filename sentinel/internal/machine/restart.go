@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/plural"
 )
 
 // A master that restarts before the Sentinels notice stays master, and its replicas copy whatever
@@ -137,7 +138,7 @@ func describeKeys(n int64) string {
 	if n < 0 {
 		return "an unknown number of keys"
 	}
-	return Plural(n, "key")
+	return plural.Count(n, "key")
 }
 
 // isAhead reports whether the replica has data of the master's old process that the new one lacks.

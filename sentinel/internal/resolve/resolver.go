@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"holdfast/internal/localaddr"
 )
 
 // DNS timing. It is independent of the probe timeout, because a resolver that loses a packet takes
@@ -140,16 +142,7 @@ func (r *Resolver) isListenAddr(ip netip.Addr, port string) bool {
 	exact := r.listenAddrs[netip.AddrPortFrom(ip, uint16(n))]
 	wildcard := r.listenAddrs[netip.AddrPortFrom(netip.IPv4Unspecified(), uint16(n))] || r.listenAddrs[netip.AddrPortFrom(netip.IPv6Unspecified(), uint16(n))]
 	r.mu.Unlock()
-	return exact || wildcard && isLocalIP(ip)
-}
-
-// isLocalIP reports whether ip belongs to this machine.
-func isLocalIP(ip netip.Addr) bool {
-	all, _ := net.InterfaceAddrs() // on error, only loopback addresses count
-	return ip.IsLoopback() || slices.ContainsFunc(all, func(a net.Addr) bool {
-		own, err := netip.ParsePrefix(a.String())
-		return err == nil && own.Addr().Unmap() == ip
-	})
+	return exact || wildcard && localaddr.IsLocal(ip)
 }
 
 // LookupHost returns all addresses of host, which may be an IP literal.
