@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast/node"
+	"holdfast/internal/nodeinfo"
 )
 
 // A master's INFO lacks two things that the ReplicaSet needs: the versions of the replicas, and the
@@ -15,7 +15,7 @@ import (
 type nodeVersion struct {
 	addr    string
 	runID   string // as the Sentinels listed it then
-	Version node.Version
+	Version nodeinfo.Version
 	askedAt time.Time // zero if the node has disconnected from its master since
 }
 
