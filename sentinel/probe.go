@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 
@@ -76,7 +77,7 @@ func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 		}
 		info.Version = cmp.Or(info.Version, c.Greeting.Version())
 		result.SetInfo(role, info)
-		result.Greeting = c.Greeting
+		result.Greeting, result.Busy = c.Greeting, err != nil && strings.HasPrefix(err.Error(), "BUSY")
 		return nil
 	})
 }

@@ -22,6 +22,7 @@ type Info struct {
 	Uptime  time.Duration // rounded up, so never 0 if known
 	Role    string        // master or slave
 	Loading bool
+	Loaded  bool  // it has loaded keys from a snapshot; known since Redis 7
 	Keys    int64 // in all databases; -1 if unknown. It needs the sections persistence and keyspace.
 
 	Resources Resources
@@ -39,11 +40,13 @@ type Info struct {
 	GoodReplicas   int  // replicas that count for it
 	FullSyncs      int  // full copies that it has been asked for
 	HasFullSyncs   bool
-	DeniedSyncs    int // partial resynchronizations that it has denied
+	DeniedSyncs    int  // partial resynchronizations that it has denied
+	FailingOver    bool // FAILOVER has paused its writes, until a replica takes over
 
 	// The node as a replica.
 	Master           string // host:port as configured
 	LinkUp, LinkDown bool
+	LinkLost         bool          // its link is down, and has been up
 	LinkDownFor      time.Duration // 0 if it has never had a link
 	ReplicaOffset    int64         // slave_repl_offset, by which Sentinel ranks replicas
 	Empty            bool          // it has no position in any replication stream; see NoOffset
@@ -96,6 +99,8 @@ func Parse(fields map[string]string) Info {
 		applied = fields["master_repl_offset"]
 	}
 	i.HasOffset = applied == strconv.FormatInt(i.AppliedOffset(), 10)
+	i.Loaded = number("rdb_last_load_keys_loaded") > 0
+	i.FailingOver = fields["master_failover_state"] == "waiting-for-sync" || fields["master_failover_state"] == "failover-in-progress"
 	i.HasStream = StreamID(i.History.ID) != 0
 	i.GoodReplicas, i.HasMinReplicas = parseCount(fields["min_slaves_good_slaves"])
 	i.Resources = parseResources(fields)
@@ -105,7 +110,7 @@ func Parse(fields map[string]string) Info {
 		i.Uptime = time.Duration(seconds)*time.Second + time.Second
 	}
 	if seconds, ok := parseCount(fields["master_link_down_since_seconds"]); ok {
-		i.LinkDownFor = time.Duration(seconds) * time.Second
+		i.LinkLost, i.LinkDownFor = true, time.Duration(seconds)*time.Second
 	}
 	if host := fields["master_host"]; host != "" {
 		i.Master = net.JoinHostPort(host, fields["master_port"])

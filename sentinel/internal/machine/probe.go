@@ -36,6 +36,7 @@ type Probe struct {
 	Status       Status
 	LoginRefused bool   // StatusAuthRequired because holdfast's login was refused
 	ConnRefused  bool   // StatusConnFailed because nothing listens at the address
+	Busy         bool   // it has refused INFO because a script is running
 	Reason       string // describes the node's reply, or the error
 	Announced    string // host:port as the node announces itself, if the caller has set it
 	Greeting     []byte // the reply to HELLO; nil if the node does not know it
