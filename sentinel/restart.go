@@ -27,8 +27,8 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 		})
 	}
 	wg.Wait()
-	stats, _ := p.queryInfo(ctx, master, "stats")
-	s.PartialSyncDenied = stats.DeniedSyncs > 0
+	after, _ := p.queryInfo(ctx, master, "stats", "replication")
+	s.Master = after.Info
 	return s
 }
 

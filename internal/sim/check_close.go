@@ -140,16 +140,13 @@ func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
 		i, _ := slices.BinarySearch(w.kills, u.BrokeAt()-4*w.network.Latency)
 		return u.BrokeAt() > 0 && u.node.term == u.term && i < len(w.kills) && w.kills[i] <= u.BrokeAt()
 	}
-	// A failover or a restart has closed it, and holdfast has seen no change of the node afterwards.
+	// A failover has closed it, and holdfast has seen no change of the node afterwards.
 	unnoticed := func(u *upstream) bool {
 		at := u.BrokeAt()
 		late := w.net.Now()-at > longWait || u.node.was(at-probeTime, func(c condition) bool { return c.silent })
-		return at > 0 && (c.loginRefused(at) || w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || late))
+		return at > 0 && (w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || late))
 	}
-	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed))).
-		or(knownAs("busy-master-passes-restart-check").when(c.hadUpstream(since, func(u *upstream) bool {
-			return u.BrokeAt() > 0 && u.node.term != u.term && u.node.was(u.node.StartedAt(), func(c condition) bool { return c.busy })
-		})))
+	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed)))
 }
 
 // checkEOF checks a connection that has ended.

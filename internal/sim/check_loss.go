@@ -129,7 +129,7 @@ func (w *world) judgeLossEvent(l loss) verdict {
 	case l.cmd.client.replicaOnly():
 		return w.judgeMasterOnReplicaListener(l.write)
 	case w.ranBeforeForeseeableDemotion(l.write):
-		return knownAs("new-process-ignores-stale-sentinel").when(l.write.attempt.by.startedAt >= l.write.node.stateAt(l.write.at).roleSince-eventDelay)
+		return violation
 	case l.failover != nil:
 		return w.judgeFailoverLoss(l, l.failover)
 	case l.discard != nil:

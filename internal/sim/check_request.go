@@ -166,21 +166,9 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	unrecognizable := !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
-	v = v.or(knownAs("restart-check-misses-new-id").when(w.killedWithNewID(to)))
-	// The replica has followed none of the master's processes since the one that wrote the snapshot.
-	v = v.or(knownAs("restart-check-forgets-earlier-process").when(to.restarts > 1 && r.ReplicationIDs()[0] != to.killedWithIDs[0] && r.ReplicationIDs()[0] == to.ReplicationIDs()[1]))
 	// A leader lists the old master as a replica only when its failover has ended.
 	unlisted := !r.Announced() || w.lackedReplicas(to.killedAt-probeTime) || w.lastFailover(func(f *failover) bool { return f.Old == r && f.endedAt > to.killedAt-probeTime }) != nil
 	w.report(v.or(knownAs("restart-check-ignores-unlisted-replica").when(unlisted)), "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
-}
-
-// killedWithNewID reports whether holdfast may not have seen the last replication id of the master's
-// previous process. A master that was never promoted changes its id when its first replica connects.
-func (w *world) killedWithNewID(master *node) bool {
-	startedAt := master.stateAt(master.killedAt - 1).startedAt
-	return master.killedAt-startedAt < recoveryTime || master.killedWithIDs[1] == "" && w.findNode(func(n *node) bool {
-		return n.wasBetween(startedAt, master.killedAt-probeTime, func(c condition) bool { return c.source == master })
-	}) == nil
 }
 
 // hasStreamOfKilled reports whether n still has a replication id of the master's previous process.

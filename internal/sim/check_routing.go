@@ -89,13 +89,7 @@ func (f *failover) judgeOldMaster(p *process, at time.Duration) verdict {
 
 // judgeIgnored judges that p has not acted on the events of f.
 func (f *failover) judgeIgnored(p *process) verdict {
-	var named string
-	for _, v := range p.views {
-		if f.w.net.TimeOf(v.Since) <= f.noticeOf(p).election {
-			named = v.Master
-		}
-	}
-	return knownAs("reset-leader-is-ignored").when(f.afterReset).or(knownAs("late-configuration-ends-fence").when(named != "" && named != f.Old.Addr()))
+	return knownAs("reset-leader-is-ignored").when(f.afterReset)
 }
 
 // judgeRefusedProbes judges that p has not learned what its probes of n would have shown.

@@ -52,7 +52,7 @@ type waitTimes struct {
 func (w *world) checkServing(h *holdfast) {
 	for _, p := range h.processes {
 		if len(h.clients) > 0 && !p.serving && !p.killed && !w.shuttingDown && p.ctx.Err() == nil && w.net.Now()-p.changedAt > sampleInterval && !w.mayLackMaster(p) {
-			w.report(knownAs("restart-check-awaits-synced-replica").when(p.mayRepeatRestartCheck()), "needless-hold", "%s does not serve: %s", p.name, p.view().Reason)
+			w.violate("needless-hold", "%s does not serve: %s", p.name, p.view().Reason)
 		}
 	}
 }
@@ -87,7 +87,7 @@ func (w *world) measureWait(c *client) {
 		t.blocked += sampleInterval
 	case c.acknowledges() && had(func(a *attempt) bool { return a.repliedAt != never && a.refusal == "" }) && w.mayAwaitConfirmation(cmd):
 		t.confirming += sampleInterval
-	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p) || p.mayRepeatRestartCheck()):
+	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p)):
 		t.indirect = t.indirect || c.replicaOnly() && !c.knowsReplica(since-recoveryTime) && w.steadyReplicas(w.master(), since-recoveryTime, never) > 0
 		t.indirect = t.indirect || !c.replicaOnly() && !c.masterExplainsHold(since)
 		if c.onlyResetExplains(since) {

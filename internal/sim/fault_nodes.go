@@ -52,7 +52,6 @@ func (w *world) killNode(n *node, d time.Duration, data redismodel.Data) {
 	n.killedAt, n.killedWithIDs = w.net.Now(), n.ReplicationIDs()
 	w.nodeFault(n, killed, d, func() {
 		n.term++
-		n.restarts++
 		n.restartedInTerm, n.restartedWith = n.term, data
 		n.Start(data)
 	})

@@ -125,14 +125,6 @@ func (p *process) mayAwaitRestartCheck(master *node, since time.Duration) bool {
 	return master.StartedAt() >= max(since-p.nodeTimeout(), 1) && slices.ContainsFunc(p.w.nodes, func(n *node) bool { return n != master && p.owner.couldNotUse(n, since) })
 }
 
-// mayRepeatRestartCheck reports whether p may still await a silent replica in a check that began before
-// the replicas had copied a restarted master.
-func (p *process) mayRepeatRestartCheck() bool {
-	w, m, since := p.w, p.w.master(), p.w.net.Now()-probeTime
-	return w.requests && m.term == m.restartedInTerm && w.steadyReplicas(m, since-p.nodeTimeout(), never) < len(w.nodes)-1 &&
-		slices.ContainsFunc(w.nodes, func(n *node) bool { return n != m && p.owner.couldNotUse(n, since) })
-}
-
 func (n *node) wasPromoted(w *world, since time.Duration) bool {
 	return slices.ContainsFunc(w.failovers, func(f *failover) bool { return f.New == n && f.promotedAt != never && f.promotedAt >= since })
 }

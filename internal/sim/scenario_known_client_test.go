@@ -123,6 +123,19 @@ func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
 	return c
 }
 
+func TestRepeatedPromotionKeepsClient(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.fenceMaster()
+		s.finishFailover()
+		c := s.dialChecked(0, 0)
+		c.do(c.get)
+		s.second.KillClients() // all that a second promotion does
+		s.net.Sleep(ms)
+		s.cluster.RepeatedPromotionAt = s.net.Now()
+		s.net.Sleep(time.Second)
+	})
+}
+
 func TestUnseenRestartKeepsClient(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
 		s.restartUnseen(func(c *checkedConn) { c.do(c.get) })

@@ -69,7 +69,6 @@ type node struct {
 	nodeData
 	term            int // how often it has been promoted or restarted
 	restartedInTerm int // the term that its last restart began
-	restarts        int
 	restartedWith   redismodel.Data
 	killedAt        time.Duration
 	killedWithIDs   [2]string     // its replication ids then

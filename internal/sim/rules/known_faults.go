@@ -16,11 +16,7 @@ var KnownFaults = []KnownFault{
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"request-promotes-unlinked-replica", 1, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
 	{"reset-leader-is-ignored", 1, "TestFailoverAfterResetIsFenced", "after SENTINEL RESET on all, the events of a leader that has not found the others are ignored"},
-	{"new-process-ignores-stale-sentinel", 1, "TestReloadKeepsHoldForStaleSentinel", "a process that starts after a promotion does not wait for a Sentinel that is about to revert it"},
 	{"restart-check-ignores-unlisted-replica", 1, "TestRestartedMasterIsComparedWithOldMaster", "a restarted master is not compared with a replica that the Sentinels do not list"},
-	{"restart-check-forgets-earlier-process", 1, "TestRestartedMasterIsComparedWithReplicaOfEarlierProcess", "after several restarts, a master is not compared with a replica that still has the data of an earlier process"},
-	{"restart-check-misses-new-id", 1, "TestRestartedMasterIsComparedWithItsFirstReplica", "a restarted master is not compared with a replica whose replication id no probe has seen"},
-	{"late-configuration-ends-fence", 1, "TestFenceOutlastsNewsOfEarlierFailover", "learning of a missed failover ends the fence of the next one"},
 	{"busy-master-passes-restart-check", 1, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
@@ -33,7 +29,6 @@ var KnownFaults = []KnownFault{
 
 	// Errors, waits and closes.
 	{"wait-starts-again", 11, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it, and a wait for replicas continues that of the command before"},
-	{"restart-check-awaits-synced-replica", 1, "TestRestartedMasterIsServedOnceReplicasHaveCopiedIt", "with on_crash: request, commands wait for the query of an unreachable replica that the restarted master reports as online"},
 	{"tunnel-ignores-max-wait", 5, "TestTunnelWaitsAtMostMaxWait", "a tunnel that has a connection holds its input beyond max_wait"},
 	{"reload-forgets-promotion", 2, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
 	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
@@ -46,6 +41,6 @@ var KnownFaults = []KnownFault{
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
 	{"hold-limit-drops-replies", 2, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
 	{"paused-write-behind-refusal", 1, "TestPausedWriteBehindRefusedOneIsResent", "a paused write gets -UNCERTAIN in a failover if the master has refused an earlier command on its connection"},
-	{"failover-closes-as-server", 2, "TestUnseenRestartKeepsClient", "a restart or a Sentinel's CLIENT KILL that no probe explains closes the client"},
+	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
 	{"restarted-master-lacks-scripts", 1, "TestUnseenRestartKeepsScripts", "a restarted master gets EVALSHA before its run id is checked"},
 }

@@ -278,15 +278,15 @@ func (m *Machine) adoptConfig(addr string, epoch uint64, reason string) {
 		m.suspectedAt = time.Time{}
 		m.lastReplyAt = m.probes[addr].RepliedAt()
 		m.recordSwitch(addr, reason)
-		m.staleSentinels = nil
+		m.staleSentinels, m.sawSelection = nil, false
 		for _, f := range m.fences {
 			if f.candidate == addr {
-				m.staleSentinels = append(m.staleSentinels, f.staleSentinels...)
+				m.staleSentinels, m.sawSelection = append(m.staleSentinels, f.staleSentinels...), true
 			}
 		}
 	}
 	maps.DeleteFunc(m.fences, func(_ string, f *fence) bool {
-		return f.expired || f.candidate == addr || f.epoch <= epoch
+		return f.expired || f.isEndedBy(addr, epoch)
 	})
 	first := m.addr == ""
 	m.addr, m.epoch, m.adoptReason, m.adoptedAt, m.leader = addr, epoch, reason, m.now, failoverLeader{}

@@ -17,6 +17,7 @@ type fence struct {
 	confirmedAt    time.Time // time of the leader's latest message that confirms the failover
 	deadline       time.Time // after this, the old master may be served again if it is verified
 	epoch          uint64    // epoch of the new configuration; 0 if the event was missed
+	replaces       string    // the master that the leader is replacing; "" if unknown
 	candidate      string    // the selected replica; "" if unknown
 	selectedAt     time.Time // when the candidate became known
 	promotableAt   time.Time // earliest time at which the candidate may be promoted
@@ -72,6 +73,22 @@ func (m *Machine) raiseFence(leaderID string, at time.Time, epoch uint64, candid
 	f.confirmedAt, f.reason = at, reason
 	f.epoch = max(f.epoch, epoch)
 	m.setCandidate(f, candidate)
+}
+
+// recordReplacedMaster records which master a leader is replacing. It differs from the accepted one
+// if an earlier failover was missed.
+func (m *Machine) recordReplacedMaster(leaderID, addr string) {
+	if f := m.fences[leaderID]; f != nil && addr != "" {
+		f.replaces = addr
+	}
+}
+
+// isEndedBy reports whether a configuration is the outcome of f's failover or of a later one.
+func (f *fence) isEndedBy(addr string, epoch uint64) bool {
+	if f.epoch == 0 && f.replaces == addr {
+		return false
+	}
+	return f.candidate == addr || f.epoch <= epoch
 }
 
 // distrustPeriod is how long, after a fence ends without a promotion, only leaders known to another
@@ -149,7 +166,14 @@ func (m *Machine) revertRiskReason() string {
 	if m.served || m.now.Sub(m.adoptedAt) >= propagationTimeout {
 		return ""
 	}
-	for _, addr := range m.staleSentinels {
+	stale := m.staleSentinels
+	if !m.sawSelection { // as in a new process; a Sentinel's record of the role may be old or new
+		stale = slices.DeleteFunc(m.sentinelsWithStaleRole(m.addr), func(via string) bool {
+			listed, _ := m.sentinels[via].report.replica(m.addr)
+			return IsDown(listed)
+		})
+	}
+	for _, addr := range stale {
 		if s := m.sentinels[addr]; s != nil && m.isRecent(s.report) && s.report.Epoch < m.epoch && s.report.Addr != m.addr {
 			return fmt.Sprintf("%s has not yet learned that %s was promoted, and may demote it as an old master", s, m.addr)
 		}
@@ -221,9 +245,11 @@ func (s *sentinelState) trackSwitch(e Event) (epoch uint64) {
 // start and end of a failover are noticed when events are lost.
 func (m *Machine) syncFence(r Report) {
 	f, s := m.fences[r.ID], m.sentinels[r.Via]
+	isCurrent := r.StartedAt.After(m.masterChangedAt) || r.hasConfig(MasterConfig{m.addr, m.epoch})
 	switch {
-	case isPromotionImminent(r.FailoverState) && (f == nil || f.isResumedBy(r.candidate())) && r.StartedAt.After(m.masterChangedAt) && r.StartedAt.After(s.abortedAt):
+	case isPromotionImminent(r.FailoverState) && (f == nil || f.isResumedBy(r.candidate())) && isCurrent && r.StartedAt.After(s.abortedAt):
 		m.raiseFence(r.ID, r.StartedAt, 0, r.candidate(), fmt.Sprintf("%s is leading a failover (failover-state %s)", s, r.FailoverState))
+		m.recordReplacedMaster(r.ID, r.Addr)
 		m.wantPoll = true
 	case isPromotionImminent(r.FailoverState) && f != nil:
 		m.setCandidate(f, r.candidate())
@@ -262,4 +288,22 @@ func (m *Machine) expireFences() {
 				f.leaderID).setDuration("timeout_ms", m.opts.FenceTimeout)
 		}
 	}
+}
+
+// predatesExpiry reports whether p is older than the end of a fence during which only the candidate
+// was probed. It then cannot show a coordinated failover.
+func (m *Machine) predatesExpiry(p Probe) bool {
+	for _, f := range m.fences {
+		if f.expired && f.candidate != "" && p.StartedAt.Before(f.deadline) {
+			return true
+		}
+	}
+	return false
+}
+
+// isCoordinating reports whether a master that was fenced is handing over to a replica, as in Valkey's
+// coordinated failover. It would not answer a write, and the leader then closes its connections. A
+// FAILOVER without a Sentinel closes none, and is no reason to hold reads.
+func (m *Machine) isCoordinating() bool {
+	return m.probes[m.addr].FailingOver && (len(m.fences) > 0 || !m.outage.Fenced.IsZero())
 }

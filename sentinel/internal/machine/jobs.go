@@ -63,7 +63,7 @@ func (m *Machine) nextProbe() (addr string, at time.Time) {
 		}
 		return f.candidate, m.probes[f.candidate].StartedAt.Add(interval)
 	}
-	if m.view.State == Serving || m.view.State == Fenced {
+	if m.view.State == Serving || m.view.State == Fenced && !m.isCoordinating() {
 		interval = m.replicaProbeInterval()
 		switch t := m.tallySentinels(); {
 		case len(t.Reachable) < t.Quorum:

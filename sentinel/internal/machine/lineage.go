@@ -62,6 +62,9 @@ func (s dataSample) isFromNode(addr, name string) bool {
 	return s.Address == addr || name != "" && s.Name == name
 }
 
+// isMostlyMissingFrom reports whether a node has fewer than half as many keys as s.
+func (s dataSample) isMostlyMissingFrom(p Probe) bool { return p.Keys >= 0 && 2*p.Keys < s.Keys }
+
 // inheritLineage restores the Lineage of a predecessor. A reload with lineage: warn accepts a
 // refused master, and it stays accepted after a reload back to lineage: require.
 func (m *Machine) inheritLineage(l Lineage) {
@@ -118,8 +121,8 @@ func (m *Machine) checkLineage(p Probe) {
 	case isRestartOf(last), last.Address != current.Address && isRestartOf(l.Accepted):
 		m.checkRestart(p)
 	case last.Address != current.Address:
-		l.Ahead = nil
 		m.checkNewMasterLineage(p)
+		l.Ahead = nil
 	case len(l.Ahead) > 0:
 		m.checkReplicasAhead(p)
 	}
@@ -138,8 +141,13 @@ func (m *Machine) setBroken(reason string) {
 
 // checkNewMasterLineage checks how much of the previous master's data a new master has.
 func (m *Machine) checkNewMasterLineage(p Probe) {
-	last := m.lineage.Accepted
-	if _, related := p.History.CommonOffset(last.history()); !related {
+	last, history := m.lineage.Accepted, m.skipUnservedMaster(p.History)
+	if _, related := history.CommonOffset(last.history()); !related {
+		if reason := m.unknownLineageReason(p); reason != "" {
+			m.queueLog(levelWarn, "lineage", "cannot tell whether the new master %s has the data of %s: %s; it has %s, and the previous master had %s",
+				p.Addr, last.Address, reason, describeKeys(p.Keys), describeKeys(last.Keys))
+			return
+		}
 		m.lineage.Breaks++
 		m.setBroken(fmt.Sprintf("the data on %s was not replicated from the previous master %s (no replication id in common): "+
 			"the node was restarted empty, or belongs to another replication group", p.Addr, last.Address))
@@ -147,11 +155,46 @@ func (m *Machine) checkNewMasterLineage(p Probe) {
 		return
 	}
 	m.setBroken("")
-	if lost := p.History.MissingBytes(last.history(), last.Offset); lost > 0 {
+	if lost := history.MissingBytes(last.history(), last.Offset); lost > 0 {
 		m.lineage.LostBytes += uint64(lost)
 		m.outage.Lost = lost
 		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.Addr, plural.Count(lost, "byte"), last.Address)
 	}
+}
+
+// recordDemotedMaster keeps a probe in which the master has continued its data under another node's id.
+func (m *Machine) recordDemotedMaster(p Probe) {
+	if p.Status == StatusReplica && p.History.PrevID != "" && p.History.PrevID == m.lineage.Accepted.ID {
+		m.demoted = p
+	}
+}
+
+// skipUnservedMaster returns h as a direct continuation of the accepted data, if the demoted master has
+// reported the id between the two. A node remembers only one former id.
+func (m *Machine) skipUnservedMaster(h nodeinfo.History) nodeinfo.History {
+	if between := m.demoted.History; h.PrevID != "" && h.PrevID == between.ID && between.PrevID == m.lineage.Accepted.ID {
+		h.PrevID, h.PrevOffset = between.PrevID, min(h.PrevOffset, between.PrevOffset)
+	}
+	return h
+}
+
+// unknownLineageReason returns why a new master may have the accepted data although it has none of its
+// replication ids, or "" if there is evidence against that.
+func (m *Machine) unknownLineageReason(p Probe) string {
+	l, last := &m.lineage, m.lineage.Accepted
+	if l.Refused || len(l.Ahead) > 0 || last.isMostlyMissingFrom(p) {
+		return "" // after a known loss, only an id shows that the data is back
+	}
+	wasReplica := slices.Contains(last.Attached, p.Addr) || slices.Contains(last.Attached, m.announcedMaster())
+	// Uptime is rounded up, from the difference of two times in whole seconds.
+	restarted := p.Uptime > 0 && p.FinishedAt.Add(2*time.Second-p.Uptime).After(last.Time)
+	switch {
+	case restarted && (!p.History.UsesSnapshots || p.Loaded && !last.Backlog):
+		return "it has restarted from a file without a replication id"
+	case wasReplica && p.History.PrevID != "" && p.History.PrevOffset >= last.Offset: // offsets continue across promotions
+		return "it has followed another master in between"
+	}
+	return ""
 }
 
 // lineageRefusal returns why the master must not be served because of its data, or "".

@@ -70,6 +70,7 @@ type Machine struct {
 	oldMasters      map[string]oldMaster // by address
 	outvotedConfig  MasterConfig         // last configuration that a majority outvoted
 	leader          failoverLeader       // the Sentinel that has yet to announce the master
+	sawSelection    bool                 // staleSentinels is known from the failover that promoted the master
 	staleSentinels  []string             // Sentinels that may revert the master's promotion; see revertRiskReason
 	conflict        string               // describes a disagreement between Sentinels, or ""
 	conflictEpoch   uint64               // epoch of the last conflict
@@ -79,6 +80,7 @@ type Machine struct {
 	lastReplyAt      time.Time        // when the master last replied to a probe
 	suspectedAt      time.Time        // time of evidence against the master that no later probe has checked, or zero
 	verified         Probe            // latest probe in which an accepted master reported role:master
+	demoted          Probe            // latest probe in which that master followed a promoted replica
 	offsetMarks      []offsetMark     // the master's earlier offsets, oldest first
 	lineage          Lineage
 	probeRequestedAt time.Time     // a new connection is waiting for a probe that starts after this; see View.Verify
@@ -236,6 +238,9 @@ func (m *Machine) handleEvent(e Event) {
 			candidate = e.Node
 		}
 		m.raiseFence(e.ID, e.ReceivedAt, s.failoverEpoch, candidate, fmt.Sprintf("%s is leading a failover (%s)", s, e.Kind))
+		if e.InstanceType == "master" {
+			m.recordReplacedMaster(e.ID, e.Node)
+		}
 		m.recordPromotionStart(e.ID, e.failoverState())
 	case e.isSwitch():
 		m.fenceOnSwitch(s, e)
@@ -268,6 +273,7 @@ func (m *Machine) handleProbe(p Probe) {
 			m.recordVerifiedMaster(p)
 			m.countReplicas(p)
 		}
+		m.recordDemotedMaster(p)
 	}
 	if f := m.activeFence(); f != nil && f.candidate == p.Addr && p.Status == StatusMaster {
 		m.handlePromotion(f)

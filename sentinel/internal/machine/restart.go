@@ -3,6 +3,7 @@ package machine
 import (
 	"fmt"
 	"slices"
+	"time"
 
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
@@ -39,8 +40,25 @@ func (b RestartBaseline) NeedsReplicas(p Probe) bool {
 
 // RestartInfo is the state of replication after the master has restarted.
 type RestartInfo struct {
-	Replicas          []Probe
-	PartialSyncDenied bool // the master has denied a partial resynchronization (sync_partial_err)
+	Replicas []Probe
+	Master   nodeinfo.Info // its replication and stats, read after those of the replicas
+}
+
+// withUnseenID returns old with the replication id that its process got after the sample. A master
+// without a backlog changes its id when a replica connects, and then only that replica knows it.
+func (s RestartInfo) withUnseenID(old dataSample) dataSample {
+	if old.Backlog {
+		return old
+	}
+	for _, r := range s.Replicas {
+		// A replica notices late that a machine has died. LinkDownFor is in whole seconds.
+		linked := r.LinkUp && s.Master.History.ID != "" || r.LinkLost && r.StartedAt.Add(time.Second-r.LinkDownFor).After(old.Time)
+		if linked && old.isFromNode(r.Master, r.Master) && r.History.ID != s.Master.History.ID && r.Keys > 0 {
+			old.ID, old.PrevID, old.Offset, old.Backlog = r.History.ID, "", r.Offset, true
+			break
+		}
+	}
+	return old
 }
 
 // advanceSample returns old with the offset and key count of the replica that has the most of the
@@ -60,7 +78,7 @@ func (s RestartInfo) advanceSample(old dataSample) dataSample {
 // process lacks, and has already discarded it. A clean shutdown waits for attached replicas, so
 // afterwards none of them is denied a partial resynchronization unless it was restarted too.
 func (s RestartInfo) mayHaveDiscardedData(old dataSample, current nodeinfo.History) bool {
-	return s.PartialSyncDenied && slices.ContainsFunc(old.Attached, func(name string) bool {
+	return s.Master.DeniedSyncs > 0 && slices.ContainsFunc(old.Attached, func(name string) bool {
 		return !slices.ContainsFunc(s.Replicas, func(r Probe) bool {
 			continues := current.PrevID != "" && r.History.ID == current.ID && r.History.PrevID == current.PrevID
 			return r.Announced == name && (r.History.ID == old.ID || continues || r.Uptime > 0 && r.StartedAt.Add(-r.Uptime).After(old.Time))
@@ -76,7 +94,11 @@ func (m *Machine) checkRestart(p Probe) {
 	l.Restarts++
 	wasOutdated := len(l.Ahead) > 0
 	l.Ahead = nil
-	old := p.Restart.advanceSample(l.Accepted)
+	old := l.Accepted
+	if old.RunID == l.Last.RunID { // otherwise the replicas may have copied a refused process
+		old = p.Restart.withUnseenID(old)
+	}
+	old = p.Restart.advanceSample(old)
 	detail := fmt.Sprintf("it had run id %.8s and %s at offset %d, and now has run id %.8s and %s at offset %d",
 		old.RunID, describeKeys(old.Keys), old.Offset, p.RunID, describeKeys(p.Keys), p.Offset)
 	lastCommon, related := p.History.CommonOffset(old.history())
@@ -88,7 +110,7 @@ func (m *Machine) checkRestart(p Probe) {
 	case p.Keys == 0 && old.Keys > 0 && !complete:
 		outcome = "EMPTY"
 	case related && lastCommon < old.Offset:
-	case !related && p.Keys >= 0 && 2*p.Keys < old.Keys:
+	case !related && old.isMostlyMissingFrom(p):
 		outcome = "with DIFFERENT data"
 	case !related && p.History.UsesSnapshots && old.Backlog && (p.Keys > 0 || old.Keys > 0):
 		detail += ", from a snapshot that the old process did not write at shutdown"
@@ -118,11 +140,13 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 	for _, r := range p.Restart.Replicas {
 		listed, isListed := m.replicaSource().replica(r.Addr)
 		connected, _ := p.findReplica(r.Announced)
+		online := connected.State == "online" ||
+			slices.ContainsFunc(p.Restart.Master.Links, func(l nodeinfo.Link) bool { return l.Name == r.Announced && l.State == "online" })
 		switch {
 		case !m.opts.RequestFailover:
 		case r.isAhead(l.Accepted, p.History):
 			ahead = append(ahead, r.Addr)
-		case r.Keys < 0 && isListed && !IsDown(listed) && connected.State != "online": // it is loading, or does not reply
+		case r.Keys < 0 && isListed && !IsDown(listed) && !online: // it is loading, or does not reply
 			ahead = append(ahead, r.Addr+" (which cannot be checked yet)")
 		}
 	}
@@ -146,6 +170,9 @@ func describeKeys(n int64) string {
 func (p Probe) isAhead(old dataSample, restarted nodeinfo.History) bool {
 	if old.ID == "" || p.History.ID == "" || p.History.ID == restarted.ID || p.Keys < 0 {
 		return false
+	}
+	if end, related := p.History.CommonOffset(nodeinfo.History{ID: restarted.PrevID}); restarted.PrevID != "" && related && min(end, p.Offset) > restarted.PrevOffset {
+		return true // it continues the master's snapshot, whichever process wrote that
 	}
 	replicaEnd, hasOldData := p.History.CommonOffset(old.history())
 	masterEnd, loadedOldData := restarted.CommonOffset(old.history())

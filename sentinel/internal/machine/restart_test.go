@@ -17,7 +17,11 @@ func TestMasterIsRefusedIfRestartLostData(t *testing.T) {
 	}
 	emptyStart, appendOnly := nodeinfo.History{ID: "new", UsesSnapshots: true}, nodeinfo.History{ID: "new"}
 	replica := func(resyncDenied bool, h nodeinfo.History, offset, keys int64) RestartInfo {
-		return RestartInfo{[]Probe{{Announced: "r", Info: nodeinfo.Info{History: h, Offset: offset, Keys: keys}}}, resyncDenied}
+		s := RestartInfo{Replicas: []Probe{{Announced: "r", Info: nodeinfo.Info{History: h, Offset: offset, Keys: keys}}}}
+		if resyncDenied {
+			s.Master.DeniedSyncs = 1
+		}
+		return s
 	}
 	old, copied := nodeinfo.History{ID: "old"}, nodeinfo.History{ID: "new"}
 	restartedReplica := replica(true, copied, 100, 10)

@@ -6,6 +6,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"time"
 
 	"holdfast/internal/nodeinfo"
 )
@@ -125,6 +126,10 @@ func (s *scenario) parseProbeResult(words []string) Probe {
 				p.History.PrevOffset = int64(n)
 			case "info": // "info refused"
 				p.RunID, p.History, p.Offset, p.Keys = "", nodeinfo.History{}, 0, -1
+			case "uptime":
+				p.Uptime = time.Duration(n) * time.Second
+			case "failover": // "failover waiting-for-sync"
+				p.FailingOver = true
 			case "acked":
 				p.ackedOffset = int64(n)
 			case "keys":

@@ -38,7 +38,7 @@ import (
 //	T s1 unreachable            every poll fails
 //	T A replies master|replica|loading|noauth|no-role [runid r1] [keys 5] [offset 7]
 //	      [replicas 2 [lagging 1]] [replid y [replid2 x until 90]] [acked 90]
-//	      [info refused]
+//	      [info refused] [uptime 3] [failover waiting-for-sync]
 //	T A refuses-connections | T A hangs
 //	T s1 event +selected-slave B
 //	T doubt                     the data path reports evidence against the View

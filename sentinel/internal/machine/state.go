@@ -15,7 +15,7 @@ func (m *Machine) updateState() {
 		m.recordVerifiedMaster(p) // it was verified before its configuration was accepted
 	}
 	entering := m.view.State != Serving || m.view.Master != m.addr
-	stale := entering && m.now.Sub(p.FinishedAt) > maxProbeAge
+	stale := entering && (m.now.Sub(p.FinishedAt) > maxProbeAge || m.predatesExpiry(p))
 	f, t := m.activeFence(), m.tallySentinels()
 	partition := m.partitionReason(t)
 	m.updateOvertaken(m.addr != "" && (partition != "" || m.conflict != "" || p.Status == StatusReplica))
@@ -52,6 +52,8 @@ func (m *Machine) updateState() {
 	// In the remaining cases, the master's own reply decides.
 	case p.Status == StatusUnprobed, p.Status == StatusMaster && stale, p.Status == StatusAuthRequired && stale:
 		m.becomeVerifying(fmt.Sprintf("checking the role of %s", m.addr))
+	case m.isCoordinating():
+		m.becomeFenced(m.addr + " has paused writes for a coordinated failover (master_failover_state)")
 	case p.Status == StatusMaster, p.Status == StatusAuthRequired:
 		m.becomeServing(p)
 
@@ -111,7 +113,7 @@ func (m *Machine) becomeVerifying(reason string) {
 func (m *Machine) becomeServing(p Probe) {
 	if m.view.State == Serving && m.view.Master == m.addr {
 		// While a script runs, a node replies to HELLO but refuses INFO, so the run id is missing.
-		// It is still the same process.
+		// The open connections still reach the process that was verified; see affirms.
 		p.RunID = cmp.Or(p.RunID, m.view.RunID)
 	}
 	reason := m.adoptReason + "; reports role:master"
@@ -125,6 +127,12 @@ func (m *Machine) becomeServing(p Probe) {
 	delete(m.oldMasters, m.addr)
 	m.setState(Serving, p, reason)
 	m.endOutage()
+}
+
+// affirms reports whether p shows that the master is still the process that the View describes. If
+// holdfast may not read run ids at all, the role is all that it can check.
+func (m *Machine) affirms(p Probe) bool {
+	return (p.Status == StatusMaster || p.Status == StatusAuthRequired) && p.RunID == m.view.RunID && (p.RunID != "" || !p.Busy && !p.LoginRefused)
 }
 
 // keepServing records and logs a failed probe without changing the View.

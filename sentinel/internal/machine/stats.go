@@ -129,7 +129,7 @@ func (m *Machine) stats(t Tally) MasterStats {
 	if m.verified.Addr == m.addr {
 		s.Offset, s.Keys, s.LastProof = m.verified.Offset, m.verified.Keys, m.verified.FinishedAt
 	}
-	if p := m.probes[m.addr]; p.Status == StatusMaster || p.Status == StatusAuthRequired {
+	if p := m.probes[m.addr]; m.affirms(p) {
 		s.Affirmed = p.StartedAt
 	}
 	if m.view.State != Serving {
