@@ -159,6 +159,21 @@ func (m *Machine) sentinelsWithStaleRole(replica string) (sentinels []string) {
 	return sentinels
 }
 
+// presumedStaleSentinels returns the Sentinels that may revert a recent promotion that this process has
+// not watched, as after a reload. Their record of the role may be from before or after it.
+func (m *Machine) presumedStaleSentinels() []string {
+	for _, r := range m.tallySentinels().Reachable {
+		// RoleSince starts again at a Sentinel's switch. Until then, a leader reports the old master's.
+		if r.hasConfig(MasterConfig{m.addr, m.epoch}) && r.FailoverState == "" && !r.RoleSince.IsZero() && m.now.Sub(r.RoleSince) >= propagationTimeout {
+			return nil
+		}
+	}
+	return slices.DeleteFunc(m.sentinelsWithStaleRole(m.addr), func(via string) bool {
+		listed, _ := m.sentinels[via].report.replica(m.addr)
+		return IsDown(listed)
+	})
+}
+
 // revertRiskReason returns why the promotion of the current master may still be reverted, or "".
 // The risk lasts until every Sentinel with a stale role has learnt of the promotion, which the
 // leader broadcasts immediately.
@@ -167,11 +182,8 @@ func (m *Machine) revertRiskReason() string {
 		return ""
 	}
 	stale := m.staleSentinels
-	if !m.sawSelection { // as in a new process; a Sentinel's record of the role may be old or new
-		stale = slices.DeleteFunc(m.sentinelsWithStaleRole(m.addr), func(via string) bool {
-			listed, _ := m.sentinels[via].report.replica(m.addr)
-			return IsDown(listed)
-		})
+	if !m.sawSelection {
+		stale = m.presumedStaleSentinels()
 	}
 	for _, addr := range stale {
 		if s := m.sentinels[addr]; s != nil && m.isRecent(s.report) && s.report.Epoch < m.epoch && s.report.Addr != m.addr {

@@ -59,6 +59,10 @@ func (s *scenario) parseReport(words []string) Report {
 		case "epoch":
 			i++
 			r.Epoch, _ = strconv.ParseUint(words[i], 10, 64)
+		case "switched":
+			i++
+			ms, _ := strconv.Atoi(words[i])
+			r.RoleSince = s.start.Add(time.Duration(ms) * time.Millisecond)
 		case "quorum":
 			i++
 			r.Quorum, _ = strconv.Atoi(words[i])

@@ -33,7 +33,8 @@ import (
 //	      down, tilt, quorum 2, failover-state S, replicas B C (replicas of A),
 //	      still-master D (a replica that reports role:master), selected B (to be
 //	      promoted), peer s2 (a known Sentinel; the default is all), no-peers (knows
-//	      no peer and is known to none), id s1 (uses the id of another Sentinel)
+//	      no peer and is known to none), id s1 (uses the id of another Sentinel),
+//	      switched 500 (when it switched to A)
 //	T s1 unknown-master         does not monitor the master
 //	T s1 unreachable            every poll fails
 //	T A replies master|replica|loading|noauth|no-role [runid r1] [keys 5] [offset 7]
