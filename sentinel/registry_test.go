@@ -105,3 +105,29 @@ func TestMinorityOfSentinelsCannotMakeTheOthersForgotten(t *testing.T) {
 	f.awaitSubscribed(3)
 	f.awaitSentinelCounts(3, 2)
 }
+
+func TestResetSentinelsStayMembers(t *testing.T) {
+	suite.Slow(t)
+	c := redistest.New(t, redistest.Options{Sentinels: 3})
+	conf, fo := defaultConfig(c.SentinelAddrs())
+	conf.Timeout, fo.RequireQuorum = config.Duration(testTimeout), true
+	f := startGroup(t, conf, fo, config.Login{}, nil)
+	f.awaitServing(c.Nodes[0].Addr)
+	f.awaitSubscribed(3)
+	view := f.tracker.View()
+	for range 3 {
+		for _, s := range c.Sentinels {
+			if _, err := s.Do(t.Context(), "SENTINEL", "RESET", c.MasterName()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		polls := f.sentinelStats(c.Sentinels[2].Addr).Polls
+		eventually(t, "the Sentinels find each other again", func() bool {
+			if known := f.group.Stats().Masters[0].KnownSentinels; known != 3 || f.tracker.View() != view {
+				t.Fatalf("%d Sentinels count; View = %+v", known, f.tracker.View())
+			}
+			last := f.sentinelStats(c.Sentinels[2].Addr)
+			return last.Polls > polls+1 && !last.Masters[0].Alone
+		})
+	}
+}

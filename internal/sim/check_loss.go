@@ -208,11 +208,11 @@ func (w *world) judgeFence(l loss, f *failover) verdict {
 	case run.at >= f.fenceEnd():
 		return f.judgeOldMaster(l.cmd.sender(), run.at)
 	case run.at > max(n.election, n.promotion)+eventDelay && f.Old == run.node:
-		return f.judgeIgnored(l.cmd.sender())
+		return violation
 	case run.at <= at && (!promoted.followed(run.node, from-resumeTime, at, harmlessLag) || !run.node.stateAt(min(at, run.at+harmlessLag)).running):
 		return exemptAs("replica-behind")
 	}
-	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay).or(f.judgeIgnored(l.cmd.sender()))
+	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay)
 }
 
 // judgeSwitchoverLoss has no exemption, because the switchover has reported success or has itself

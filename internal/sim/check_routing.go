@@ -67,7 +67,7 @@ func (w *world) judgeMaster(p *process, n *node) verdict {
 		}
 		switch notice := f.noticeOf(p); {
 		case f.Old == n && now >= notice.election+eventDelay && now < f.fenceEnd():
-			return f.judgeIgnored(p)
+			return violation
 		case f.switchedAt != never && n != w.master():
 			v = f.judgeOldMaster(p, now)
 		}
@@ -85,11 +85,6 @@ func (f *failover) judgeOldMaster(p *process, at time.Duration) verdict {
 	}
 	return exemptAs("unseen-failover").when(at <= f.noticeOf(p).outcome).
 		or(exemptAs("revoked-promotion").when(2*unaware > len(f.knownAt) && at >= f.promotion()+propagationTime))
-}
-
-// judgeIgnored judges that p has not acted on the events of f.
-func (f *failover) judgeIgnored(p *process) verdict {
-	return knownAs("reset-leader-is-ignored").when(f.afterReset)
 }
 
 // judgeRefusedProbes judges that p has not learned what its probes of n would have shown.

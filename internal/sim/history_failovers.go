@@ -22,7 +22,6 @@ type failover struct {
 	kept                                       redismodel.History // of the new master, at its promotion
 	knownAt                                    []time.Duration    // when each Sentinel learned the outcome, or never
 	notices                                    map[*process]*notice
-	afterReset                                 bool // all Sentinels had just forgotten each other
 	end                                        func(time.Duration)
 }
 
@@ -35,9 +34,6 @@ func (w *world) onStage(model *sentinelmodel.Failover) {
 	if f == nil {
 		f = &failover{Failover: model, w: w, electedAt: now, promotedAt: never, switchedAt: never, endedAt: never, oldTerm: model.Old.(*node).term,
 			knownAt: slices.Repeat([]time.Duration{never}, len(w.sentinels)), notices: map[*process]*notice{}, end: w.disturb(unsettled)}
-		f.afterReset = len(w.sentinels) > 1 && !slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool {
-			return !s.LackedReplicas(now - 2*w.sentinel.Period - probeTime)
-		})
 		if r != nil && r.switchover == nil {
 			w.count("requested failovers")
 		}

@@ -32,6 +32,9 @@ type sentinelState struct {
 	abortedAt         time.Time // its last failover abort; earlier polls cannot raise a fence
 	overdueSince      time.Time // zero if no reply is overdue
 	aheadSince        time.Time // since when its epoch is newer than the majority's, or zero
+
+	forgotten []forgottenPeer // those of report.Peers that it no longer lists
+	resetAt   time.Time       // its last +reset-master
 }
 
 // String identifies the Sentinel in reasons and logs.

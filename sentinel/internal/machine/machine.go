@@ -175,6 +175,7 @@ func (m *Machine) handleReport(r Report) {
 	if s == nil || r.StartedAt.Before(s.report.StartedAt) {
 		return
 	}
+	m.restoreForgottenPeers(s, &r)
 	s.ID, s.report, s.overdueSince = r.ID, r, time.Time{}
 	m.updateGroup()
 	for _, clone := range m.clonesOf(s) {
@@ -226,6 +227,8 @@ func (m *Machine) handleEvent(e Event) {
 	switch {
 	case e.Kind == EventSubscribed:
 		s.announcedEpoch, s.failoverEpoch = 0, 0 // earlier events may have been missed
+	case e.Kind == "+reset-master":
+		s.resetAt = e.ReceivedAt
 	case e.Kind == "+new-epoch":
 		s.announcedEpoch = e.Epoch
 	case e.Kind == "+try-failover":

@@ -14,7 +14,7 @@ import (
 //
 // The Sentinels of a group know each other by id. A Sentinel belongs to the group if a member lists
 // its id, or if it lists a member's id. Any other Sentinel is foreign and its reports are ignored,
-// unless no reachable Sentinel knows any other.
+// unless no reachable Sentinel knows any other. forgotten_peers.go keeps a reset from changing that.
 
 // Member identifies a Sentinel by address and id. The id is "" if unknown.
 type Member struct {
@@ -76,7 +76,7 @@ func (m *Machine) updateGroup() {
 	for _, other := range groups[1:] {
 		agree := slices.Equal(ours.masters(), other.masters())
 		switch tie := ours.compare(other) == 0; {
-		case tie && agree: // newly started Sentinels, which will discover each other through the master
+		case tie && agree, m.isAboutToJoin(other, ours): // newly started or reset Sentinels, which will discover each other through the master
 			ours.members, ours.hasPastMember = append(ours.members, other.members...), ours.hasPastMember || other.hasPastMember
 			continue
 		case tie:
@@ -98,6 +98,16 @@ func (m *Machine) updateGroup() {
 	for _, s := range ours.members {
 		m.groupIDs[s.ID] = true
 	}
+}
+
+// isAboutToJoin reports whether lone is one Sentinel without peers that has the configuration of a
+// member of g. A process that starts just after a reset has not seen that they knew each other.
+func (m *Machine) isAboutToJoin(lone, g *peerGroup) bool {
+	r := lone.members[0].report
+	return lone.known == 1 && r.Addr != "" && m.isRecent(r) &&
+		slices.ContainsFunc(g.members, func(s *sentinelState) bool {
+			return s.report.Addr == r.Addr && s.report.Epoch == r.Epoch && s.report.Quorum == r.Quorum
+		})
 }
 
 func (m *Machine) foreignMessage(s *sentinelState) string {
@@ -154,9 +164,12 @@ func (m *Machine) peerGroups() []*peerGroup {
 
 // listsPeer reports whether s lists other as a peer, or is the same Sentinel at another address.
 func (s *sentinelState) listsPeer(other *sentinelState) bool {
-	return s.ID == other.ID || slices.ContainsFunc(s.report.Peers, func(p Member) bool {
-		return p.ID == other.ID || other.ID == other.Addr && p.Addr == other.Addr // old versions have no id
-	})
+	return s.ID == other.ID || slices.ContainsFunc(s.report.Peers, other.is)
+}
+
+// is reports whether an entry in a list of peers refers to s.
+func (s *sentinelState) is(peer Member) bool {
+	return peer.ID == s.ID || s.ID == s.Addr && peer.Addr == s.Addr // old versions have no id
 }
 
 // isVoter reports whether a Sentinel counts, including toward the size of a majority. It must be
