@@ -51,6 +51,7 @@
 //	group.go             starts everything
 //	registry.go          the list of Sentinels
 //	watcher.go           polls one Sentinel; subscription.go receives its events
+//	shared_address.go    chooses among the Sentinels at one address; search.go looks for others there
 //	tracker.go           runs the state machine and publishes the Views
 //	switchover.go        a planned failover
 //	request.go           asks for a failover after a crash; request_checks.go decides when

@@ -180,7 +180,7 @@ func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, err
 
 // send sends the request, unless the checks are too old by the time the Sentinel is connected.
 func (r *requester) send(ctx context.Context, f machine.Failure, sentinel string, checkedAt time.Time) error {
-	c, err := r.g.sentinels.Connect(ctx, sentinel, r.g.conf.Login, queryTimeout)
+	c, err := r.g.connectSentinel(ctx, sentinel)
 	if err != nil {
 		return fmt.Errorf("the Sentinel at %s is unreachable: %w", sentinel, err)
 	}

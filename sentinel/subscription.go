@@ -63,7 +63,7 @@ func (w *watcher) recordUnsubscribed(err error) {
 // subscribe receives events on one connection until it fails.
 func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
 	conf := w.group.conf
-	servers := w.group.sentinels
+	servers := w.dialPolled()
 	servers.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := w.group.sentinels.Dial(ctx, network, address)
 		if err != nil {
@@ -71,33 +71,29 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 		}
 		return wrapEventConn(c), nil
 	}
-	c, err := servers.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
+	c, err := w.connect(ctx, servers, time.Duration(conf.Timeout))
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	w.eventConn.Store(asEventConn(c.Conn))
+	w.eventConn.Store(asEventConn(c.Conn.Conn))
 	defer w.eventConn.Store(nil)
 	start := time.Now()
-	id, _, err := w.queryID(c)
-	if err != nil {
-		return err
-	}
 	if _, err := c.Do("PSUBSCRIBE", "*"); err != nil {
 		return err
 	}
-	if err := w.checkSameSentinel(id); err != nil {
+	if err := w.checkSameSentinel(c); err != nil {
 		return err
 	}
 	logLimit.Reset("events")
-	w.dispatchEvent(ctx, id, machine.EventSubscribed, "")
+	w.dispatchEvent(ctx, c.id, machine.EventSubscribed, "")
 	for {
 		message, err := c.Await(pingInterval)
 		if errors.Is(err, os.ErrDeadlineExceeded) {
 			message, err = c.Do("PING") // an event that arrives before the pong also shows that the connection is alive
 		}
 		if err == nil {
-			err = w.checkSameSentinel(id)
+			err = w.checkSameSentinel(c)
 		}
 		if err != nil {
 			return err
@@ -107,18 +103,22 @@ func (w *watcher) subscribe(ctx context.Context, retry *backoff, logLimit *logli
 		case err != nil:
 			return err
 		case len(words) == 4 && words[0] == "pmessage":
-			w.dispatchEvent(ctx, id, words[2], words[3])
+			w.dispatchEvent(ctx, c.id, words[2], words[3])
 		case len(words) != 2 || words[0] != "pong":
 			return fmt.Errorf("malformed message: %q", words)
 		}
 	}
 }
 
-// checkSameSentinel returns an error if the events come from a different Sentinel than the polls.
-// Behind a load balancer, each new connection may reach a different one.
-func (w *watcher) checkSameSentinel(id string) error {
-	if polled := w.pollState.Load(); polled.connected && polled.id != id {
-		return fmt.Errorf("several Sentinels share this address (a load balancer?): %.8s replies to polls, but %.8s sends events", polled.id, id)
+// checkSameSentinel returns an error if c leads to a different Sentinel than the polls. Behind a
+// load balancer, each new connection may reach a different one.
+func (w *watcher) checkSameSentinel(c *sentinelConn) error {
+	switch polled := w.pollState.Load(); {
+	case !polled.connected:
+	case polled.id != c.id:
+		return fmt.Errorf("several Sentinels share this address (a load balancer?): %.8s replies to polls, but %.8s sends events", polled.id, c.id)
+	case c.id == w.addr && polled.remote != c.remote: // they have no ids
+		return fmt.Errorf("several Sentinels share this name: %s replies to polls, but %s sends events", polled.remote, c.remote)
 	}
 	return nil
 }

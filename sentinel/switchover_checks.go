@@ -15,7 +15,7 @@ import (
 
 // sendToSentinel sends one command to a Sentinel on a new connection.
 func (g *Group) sendToSentinel(ctx context.Context, addr string, args ...string) error {
-	return g.sentinels.WithConn(ctx, addr, g.conf.Login, queryTimeout, func(c *node.Conn) error {
+	return g.withSentinel(ctx, addr, func(c *node.Conn) error {
 		_, err := c.Do(args...)
 		return err
 	})

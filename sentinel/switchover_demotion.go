@@ -192,7 +192,7 @@ func (s *switchover) queryAnnouncement() (announced string) {
 			}
 		}
 		var addr []string
-		err := s.g.sentinels.WithConn(context.Background(), stats.Address, s.g.conf.Login, queryTimeout, func(c *node.Conn) error {
+		err := s.g.withSentinel(context.Background(), stats.Address, func(c *node.Conn) error {
 			reply, err := c.Do("SENTINEL", "GET-MASTER-ADDR-BY-NAME", s.Master)
 			if err == nil {
 				addr, err = reply.Strings()

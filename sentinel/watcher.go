@@ -139,23 +139,44 @@ func (w *watcher) pollLoop(ctx context.Context, logLimit *loglimit.Limit) {
 	}
 }
 
+// sentinelConn is a connection to a Sentinel that has been identified.
+type sentinelConn struct {
+	*node.Conn
+	id     string
+	idErr  error // see queryID
+	remote netip.AddrPort
+}
+
+// connect opens a connection to the watched address.
+func (w *watcher) connect(ctx context.Context, servers node.Servers, timeout time.Duration) (*sentinelConn, error) {
+	conn, err := servers.Connect(ctx, w.addr, w.group.conf.Login, timeout)
+	if err != nil {
+		return nil, err
+	}
+	c := &sentinelConn{Conn: conn}
+	c.remote, _ = netip.ParseAddrPort(c.RemoteAddr().String())
+	if c.id, c.idErr, err = w.queryID(conn); err != nil {
+		c.Close()
+		return nil, err
+	}
+	return c, nil
+}
+
 // connectAndPoll opens a connection and polls on it until it fails.
 func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *loglimit.Limit) error {
-	conf := w.group.conf
-	c, err := w.group.sentinels.Connect(ctx, w.addr, conf.Login, time.Duration(conf.Timeout))
+	c, err := w.connect(ctx, w.dialPolled(), time.Duration(w.group.conf.Timeout))
 	if err != nil {
 		return err
 	}
-	defer c.Close()
+	defer func() { c.Close() }()
 	start := time.Now()
-	remote, _ := netip.ParseAddrPort(c.RemoteAddr().String())
-	id, idErr, err := w.queryID(c)
-	if err != nil {
-		return err
-	}
+	others := search{w: w}
+	defer others.wait()
+	searchCtx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	listReplicas := "REPLICAS" // SLAVES works on every version, but an ACL may not allow it
 	for {
-		result, err := w.pollOnce(ctx, c, id, listReplicas)
+		result, err := w.pollOnce(ctx, c, listReplicas)
 		if err != nil {
 			return err
 		}
@@ -163,7 +184,15 @@ func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *
 			listReplicas = "SLAVES" // before Redis 5
 			continue
 		}
-		result.aclErr, result.remote = cmp.Or(idErr, result.aclErr), remote
+		better, stale := others.afterPoll(searchCtx, result)
+		if better != nil {
+			w.log.Warn().Str("id", c.id).Msg("leaving a Sentinel that lacks a master or has no peers, for another at the same address")
+			c.Close()
+			c, listReplicas = better, "REPLICAS"
+		}
+		if stale {
+			continue
+		}
 		retry.resetIfStable(start)
 		if !w.dispatchPoll(ctx, result, logLimit) {
 			w.pollNow()
@@ -175,7 +204,7 @@ func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *
 	}
 }
 
-// PollInterval returns the time until the next poll.
+// pollInterval returns the time until the next poll.
 func (w *watcher) pollInterval() time.Duration {
 	configured := time.Duration(w.group.conf.PollInterval)
 	if w.receivesEvents() {
@@ -259,15 +288,21 @@ func (m *masterReplies) parse(replies []node.Reply) error {
 	return nil
 }
 
-// pollOnce polls the Sentinel in one round trip.
-func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id, listReplicas string) (*pollResult, error) {
-	result := &pollResult{startedAt: time.Now(), id: id, info: make(map[string]string)}
+// pollOnce is query, and reports an overdue reply.
+func (w *watcher) pollOnce(ctx context.Context, c *sentinelConn, listReplicas string) (*pollResult, error) {
+	startedAt := time.Now()
 	overdue := time.AfterFunc(machine.Options{Timeout: time.Duration(w.group.conf.Timeout)}.OverdueAfter(), func() {
 		w.overdue.Store(true)
-		w.reportMissedPoll(ctx, result.startedAt)
+		w.reportMissedPoll(ctx, startedAt)
 	})
 	defer w.overdue.Store(false)
 	defer overdue.Stop()
+	return w.query(c, startedAt, listReplicas)
+}
+
+// query polls a Sentinel in one round trip.
+func (w *watcher) query(c *sentinelConn, startedAt time.Time, listReplicas string) (*pollResult, error) {
+	result := &pollResult{startedAt: startedAt, id: c.id, remote: c.remote, info: make(map[string]string)}
 	commands := [][]string{{"INFO"}}
 	for _, name := range w.group.names {
 		commands = append(commands, masterCommands(name, listReplicas)...)
@@ -277,7 +312,7 @@ func (w *watcher) pollOnce(ctx context.Context, c *node.Conn, id, listReplicas s
 		return nil, err
 	}
 	err = replies[0].Info(result.info)
-	if result.aclErr = aclError(err); err != nil && !node.Refused(err) {
+	if result.aclErr = cmp.Or(c.idErr, aclError(err)); err != nil && !node.Refused(err) {
 		return nil, err
 	}
 	for i, name := range w.group.names {
@@ -380,7 +415,7 @@ func (w *watcher) buildReport(ctx context.Context, result *pollResult, m *master
 	return r, cmp.Or(resolveErr, result.aclErr, m.aclErr, m.replicasErr)
 }
 
-// reportMissedPoll tells the trackers that the poll begun at StartedAt is overdue or has failed.
+// reportMissedPoll tells the trackers that the poll begun at startedAt is overdue or has failed.
 // The poll's timer calls it on a separate goroutine.
 func (w *watcher) reportMissedPoll(ctx context.Context, startedAt time.Time) {
 	w.group.requestReview()

@@ -88,6 +88,9 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	for _, s := range w.sentinels {
 		sentinels = append(sentinels, s.Addr())
 	}
+	if w.sentinelService != "" {
+		sentinels = []string{w.sentinelService}
+	}
 	text := w.yaml(h.host, sentinels, w.passwords[holdfastUser], loops)
 	cfg, err := config.Parse([]byte(text), func(string) string { return "" })
 	if err != nil {

@@ -60,6 +60,8 @@ type world struct {
 	winding          bool          // no more faults begin, and clients finish their work
 	idle             bool          // the clients have finished
 	shuttingDown     bool
+
+	sentinelService string // if set, the only Sentinel address that new processes know
 }
 
 // node is a Redis node with what the checks know about it.

@@ -48,9 +48,20 @@ func (h *Host) Listen(port uint16, accept func(*Socket)) { h.listeners[port] = a
 // StopListening makes the host refuse connections to port.
 func (h *Host) StopListening(port uint16) { delete(h.listeners, port) }
 
+// Balance sends each new connection to address to the one that pick returns, as a load balancer does.
+func (n *Net) Balance(address string, pick func() string) {
+	if n.balancers == nil {
+		n.balancers = map[string]func() string{}
+	}
+	n.balancers[address] = pick
+}
+
 // Connect opens a connection and calls done with it or with ECONNREFUSED. During a partition, or if
 // no host has the address, it retransmits as TCP does. After cancel, done is not called.
 func (h *Host) Connect(address string, done func(*Socket, error)) (cancel func()) {
+	if pick := h.Net.balancers[address]; pick != nil {
+		address = pick()
+	}
 	n, to := h.Net, netip.MustParseAddrPort(address)
 	h.lastPort = max(h.lastPort+1, 32768)
 	s := n.newSocket(h, h.lastPort, n.Rand(h.Name+strconv.Itoa(int(h.lastPort))))

@@ -35,11 +35,12 @@ type Net struct {
 	// If it is nil, that panics.
 	OnMisuse func(text string)
 
-	opts  Options
-	start time.Time
-	hosts map[string]*Host
-	cut   map[[2]*Host]bool
-	files []*file // by descriptor
+	opts      Options
+	start     time.Time
+	hosts     map[string]*Host
+	balancers map[string]func() string
+	cut       map[[2]*Host]bool
+	files     []*file // by descriptor
 
 	mu       sync.Mutex
 	timers   timerHeap
