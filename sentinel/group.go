@@ -84,6 +84,10 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout}
 		probe := func(ctx context.Context, addr string) machine.Probe {
 			result := p.probe(ctx, addr)
+			result.MasterAddr = resolver.CachedAddr(result.Master)
+			lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next probe
+			defer cancel()
+			result.ResolveLinks(func(name string) []string { return resolver.All(lookupCtx, name) })
 			// If a replica replies at the master's address, the address may now belong to another
 			// node.
 			if status := result.Status; status == machine.StatusTimeout || status == machine.StatusConnFailed || status == machine.StatusRoleUnknown || status == machine.StatusReplica && addr == g.trackers[name].View().Master {

@@ -45,8 +45,11 @@ func (t *Tracker) runJob(ctx context.Context, j machine.Job) machine.Input {
 	case machine.DemoteOld:
 		return t.demote(ctx, j.Demotion)
 	case machine.ProbeNode:
-		j.Version.Version = t.probe(ctx, j.Addr).Version
-		return j.Version
+		p := machine.NodeProbe{Probe: t.probe(ctx, j.Addr)}
+		if j.NeedsSettings && (p.Status == machine.StatusMaster || p.Status == machine.StatusReplica && !p.LinkDown) {
+			p.Settings = t.prober.querySettings(ctx, j.Addr)
+		}
+		return p
 	}
 	p := t.probeAndCompare(ctx, j.Addr, j.Baseline)
 	if p.GoodReplicas > 0 && j.NeedsMinReplicas {

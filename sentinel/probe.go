@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -75,6 +76,12 @@ func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 		if role == "" && info.Role == "" {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
+		if role == "master" && info.Role == "" && !strings.HasPrefix(fmt.Sprint(err), "BUSY") {
+			reply, _ := c.Do("ROLE")
+			if master, ok := nodeinfo.ReadMasterRole(reply); ok {
+				info.Links, result.LinksFromRole = slices.Collect(master.Links()), true
+			}
+		}
 		info.Version = cmp.Or(info.Version, c.Greeting.Version())
 		result.SetInfo(role, info)
 		result.Greeting, result.Busy = c.Greeting, err != nil && strings.HasPrefix(err.Error(), "BUSY")
@@ -119,4 +126,20 @@ func (p prober) queryMinReplicas(ctx context.Context, addr string) (n int) {
 		return 0 // the next probe asks again
 	}
 	return max(n, 1)
+}
+
+// querySettings returns nil if the node does not reply. What it refuses to tell stays unknown.
+func (p prober) querySettings(ctx context.Context, addr string) (s *machine.Settings) {
+	_ = p.withConn(ctx, addr, func(c *node.Conn) error {
+		priorityName, hostName := nameOn(c, prioritySetting), nameOn(c, "replica-announce-ip")
+		replies, err := c.Pipeline(nodeinfo.ConfigCommands(priorityName, hostName)...)
+		if err != nil {
+			return err
+		}
+		values, _ := nodeinfo.ReadConfig(replies...)
+		priority, err := strconv.Atoi(values[priorityName])
+		s = &machine.Settings{Priority: priority, HasPriority: err == nil, Host: values[hostName]}
+		return nil
+	})
+	return s
 }

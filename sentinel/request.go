@@ -129,14 +129,14 @@ func (r *requester) request(ctx context.Context, f machine.Failure) error {
 func (r *requester) check(ctx context.Context, f machine.Failure) (machine.RequestPlan, error) {
 	state := machine.ClusterState{Nodes: r.probeNodes(ctx, f)}
 	state.Sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
-	state.Now = time.Now()
+	state.Table, state.Now = r.t.snapshot.Load().Nodes, time.Now()
 	return f.Plan(state)
 }
 
 // probeNodes probes the master and the replicas that are not known to be down.
 func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[string]machine.Probe {
 	addrs := []string{f.Master.Addr}
-	for _, replica := range f.LiveReplicas(r.t.snapshot.Load().Sentinels) {
+	for _, replica := range f.LiveReplicas(r.t.snapshot.Load().Nodes) {
 		addrs = append(addrs, replica.Address)
 	}
 	p := r.t.prober
@@ -149,7 +149,7 @@ func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[strin
 	wg.Wait()
 	nodes := make(map[string]machine.Probe)
 	for _, result := range results {
-		result.Master = r.g.resolver.CachedAddr(result.Master)
+		result.MasterAddr = r.g.resolver.CachedAddr(result.Master)
 		nodes[result.Addr] = result
 	}
 	return nodes

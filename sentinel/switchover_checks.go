@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -42,6 +43,7 @@ func (s *switchover) check(ctx context.Context) error {
 		return fmt.Errorf("cannot verify the role of %s with holdfast's own login (see redis.password): %s", v.Master, v.Reason)
 	}
 	s.oldView = v
+	s.awaitDiscovery(ctx)
 	st := s.t.snapshot.Load()
 	if st.Offset == 0 && st.LastProof.IsZero() {
 		return fmt.Errorf("%s has not reported its role yet", v.Master)
@@ -68,7 +70,7 @@ func (s *switchover) checkSentinels(ctx context.Context, st *machine.Snapshot) e
 				return fmt.Errorf("the Sentinel at %s is already leading a failover (failover-state %s)", stats.Address, r.Stage)
 			case nodeinfo.ParseFlags(r.Flags).Down:
 				return fmt.Errorf("the Sentinel at %s considers %s down", stats.Address, r.Address)
-			case s.via == "" && stats.Subscribed && !stats.Tilt:
+			case stats.Subscribed && !stats.Tilt && (s.via == "" || countUndiscovered(st, stats.Address) < countUndiscovered(st, s.via)):
 				s.via = stats.Address
 			}
 		}
@@ -93,7 +95,13 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		return fmt.Errorf("%s reports role:%s", s.oldView.Master, s.master.Role)
 	}
 	s.awaitReplicasConnected(ctx)
-	for _, r := range s.oldView.Replicas() {
+	for _, r := range s.t.snapshot.Load().Nodes {
+		if listing, listed := r.ListingOf(s.via); listed {
+			r.Refused = listing.Refused // that Sentinel selects the replica
+		}
+		if !r.Public {
+			continue
+		}
 		if r.Refused != "" {
 			s.progressf("skipping replica %s, which Sentinel would not promote: it %s", r.Address, r.Refused)
 			continue
@@ -106,12 +114,12 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 			return fmt.Errorf("replica %s could be promoted, but it reports role:%s", r.Address, candidate.Role)
 		case !candidate.LinkUp:
 			return fmt.Errorf("replica %s could be promoted, but its link to the master is down", r.Address)
-		case machine.IsSilent(r) && candidate.AppliedOffset() < s.master.AppliedOffset():
+		case machine.IsSilent(r.Replica) && candidate.AppliedOffset() < s.master.AppliedOffset():
 			return fmt.Errorf("replica %s could be promoted, but it has not acknowledged replication for several seconds", r.Address)
 		case s.master.AppliedOffset()-candidate.AppliedOffset() > maxSwitchoverLag:
 			return fmt.Errorf("replica %s is %d bytes behind the master; the limit for a switchover is %d", r.Address, s.master.AppliedOffset()-candidate.AppliedOffset(), maxSwitchoverLag)
 		}
-		candidate.Announced = machine.AnnouncedName(r)
+		candidate.Announced = r.Announced
 		s.candidates = append(s.candidates, candidate)
 		s.progressf("replica %s is online, %s behind", r.Address, plural.Count(max(s.master.AppliedOffset()-candidate.AppliedOffset(), 0), "byte"))
 	}
@@ -181,15 +189,48 @@ func (s *switchover) awaitRolesRefreshed(ctx context.Context) error {
 // findStaleRole returns a Sentinel that still records a candidate as a master, and that candidate.
 // Both results are "" if there is none.
 func (s *switchover) findStaleRole() (sentinelAddr, replicaAddr string) {
-	for _, stats := range s.sentinels() {
-		for _, r := range stats.Masters {
-			for _, replica := range r.Replicas {
-				if r.Name == s.Master && stats.Connected && replica.Role == "master" &&
-					slices.ContainsFunc(s.candidates, func(c machine.Probe) bool { return c.Addr == replica.Address }) {
-					return stats.Address, replica.Address
-				}
+	for _, n := range s.t.snapshot.Load().Nodes {
+		for _, listing := range n.Listings {
+			if listing.Role == "master" && slices.ContainsFunc(s.candidates, func(c machine.Probe) bool { return c.Addr == n.Address }) {
+				return listing.Via, n.Address
 			}
 		}
 	}
 	return "", ""
+}
+
+// countUndiscovered returns how many linked replicas and needed peers the Sentinel at via has yet
+// to discover, as after SENTINEL RESET.
+func countUndiscovered(st *machine.Snapshot, via string) int {
+	i := slices.IndexFunc(st.Sentinels.Reachable, func(r machine.Report) bool { return r.Via == via })
+	if i < 0 {
+		return math.MaxInt
+	}
+	missing := max(st.Sentinels.Quorum-1-len(st.Sentinels.Reachable[i].Peers), 0)
+	for _, n := range st.Nodes {
+		if _, listed := n.ListingOf(via); !listed && n.Public && n.LinkUp {
+			missing++
+		}
+	}
+	return missing
+}
+
+// awaitDiscovery waits until some Sentinel knows enough to run the failover. If none does in time, the
+// checks say what is missing.
+func (s *switchover) awaitDiscovery(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, sentinelRefreshTimeout)
+	defer cancel()
+	for first := true; ; first = false {
+		fresh, st := s.t.pollSentinels(ctx), s.t.snapshot.Load()
+		ready := slices.ContainsFunc(fresh.Reachable, func(r machine.Report) bool { return countUndiscovered(st, r.Via) == 0 })
+		if ready || s.DryRun || len(fresh.Reachable) < fresh.Quorum || s.t.View() != s.oldView {
+			return
+		}
+		if first {
+			s.progressf("waiting for the Sentinels to discover the replicas and each other, which takes up to 10 s after SENTINEL RESET")
+		}
+		if !sleep(ctx, retryInterval, nil) {
+			return
+		}
+	}
 }

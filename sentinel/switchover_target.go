@@ -89,13 +89,9 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 // priorityAtSentinel returns the target's priority as known to the Sentinel that will run the
 // failover.
 func (s *switchover) priorityAtSentinel() int {
-	for _, stats := range s.sentinels() {
-		for _, r := range stats.Masters {
-			for _, replica := range r.Replicas {
-				if stats.Address == s.via && r.Name == s.Master && replica.Address == s.target {
-					return replica.Priority
-				}
-			}
+	for _, n := range s.t.snapshot.Load().Nodes {
+		if listing, listed := n.ListingOf(s.via); listed && n.Address == s.target {
+			return listing.Priority
 		}
 	}
 	return 0

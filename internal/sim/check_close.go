@@ -97,7 +97,7 @@ func (w *world) judgeFailure(cmd *command) verdict {
 }
 
 func (c *client) judgeLostReplica(since time.Duration) verdict {
-	return correct.when(c.replicaOnly() && c.replicaFailed(since)).or(knownAs("reset-stops-replica-listener").when(c.onlyResetExplains(since)))
+	return correct.when(c.replicaOnly() && c.replicaFailed(since))
 }
 
 // judgeLostSubscription judges the close of a subscriber that may have missed messages.

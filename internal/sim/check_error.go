@@ -138,9 +138,6 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 
 // judgeExpiry judges the claim that cmd has waited too long.
 func (w *world) judgeExpiry(cmd *command) verdict {
-	if cmd.client.onlyResetExplains(cmd.issuedAt) {
-		return knownAs("reset-stops-replica-listener")
-	}
 	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
 		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0)).
 		or(knownAs("wait-starts-again").when(cmd.neededReplicas() > 0 && cmd.previous != nil && cmd.previous.waits.held > 0 && cmd.previous.mayHaveExpired()))

@@ -234,28 +234,17 @@ func (w *world) judgeLeftOut(l loss, f *failover) verdict {
 	unreachable := func(from, to time.Duration) bool {
 		return n.wasBetween(from, to, isSilent) || slices.ContainsFunc(w.sentinels, func(s *sentinelmodel.Sentinel) bool { return w.wasCut(s.Host, n.Host, from, to) })
 	}
-	hidden := knownAs("all-ignores-hidden-replica").when(!n.Announced())
 	at := f.promotion()
 	wasUsable := at-p.startedAt > recoveryTime && n.followed(l.write.node, at-recoveryTime, at, never)
-	answering := 0
-	for _, s := range w.sentinels {
-		if !w.wasCut(p.owner.host, s.Host, at, at) || !w.wasCut(p.owner.host, s.Host, to, to) {
-			answering++
-		}
-	}
 	switch {
-	case at <= to && (!p.couldAsk(f.Leader, f.electedAt, to) || to >= f.fenceEnd()):
-		return knownAs("all-ignores-promoted-replica").when(answering >= w.sentinel.Quorum || !wasUsable).or(hidden)
-	case at <= from && wasUsable:
-		return hidden
+	case at <= to && (!p.couldAsk(f.Leader, f.electedAt, to) || to >= f.fenceEnd()), at <= from && wasUsable:
+		return violation
 	case unreachable(from, to) || w.findNode(func(r *node) bool {
 		return r != l.write.node && r.stateAt(to).data.Has(l.write.Entry) && r.Priority <= n.Priority
 	}) != nil:
 		return exemptAs("absent-replica-promoted")
 	}
-	// A Sentinel lists a node as a replica after its next INFO.
-	since := from - probeTime - max(w.sentinel.ConvertAfter, w.sentinel.Period+w.sentinel.HelloDelay)*5/4
-	return knownAs("all-ignores-rejoining-replica").when(unreachable(since, to) || n.wasBetween(since, to, func(c condition) bool { return c.master })).or(hidden)
+	return violation
 }
 
 // returnedWith reports whether n had a write when it was next running.

@@ -146,7 +146,7 @@ func (c *client) mayHaveUnreadReplies(a *attempt) bool {
 // leftReplacedNode reports whether u's node has lost the role for which the client used it.
 func (w *world) leftReplacedNode(c *client, u *upstream) bool {
 	if c.replicaOnly() {
-		return c.mayLackReplica(cmp.Or(u.ClosedAt(), w.net.Now()))
+		return c.replicaFailed(cmp.Or(u.ClosedAt(), w.net.Now()))
 	}
 	return u.node.term != u.term || u.node.wasReplica(u.openedAt+sampleInterval) ||
 		c.hadView(u.openedAt, func(v *sentinel.View) bool { return v.Serving() && v.Master != u.node.Addr() })

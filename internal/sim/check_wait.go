@@ -39,7 +39,6 @@ type waitTimes struct {
 	confirming  time.Duration
 	stalled     time.Duration
 	deferred    time.Duration // for a reload or a switchover
-	afterReset  time.Duration // held only because a Sentinel has forgotten the replicas
 	otherLogin  time.Duration // held only because the login of other clients is refused
 	unexplained time.Duration
 
@@ -90,9 +89,6 @@ func (w *world) measureWait(c *client) {
 	case c.mayBeHeld(since) && (p.serving || w.mayLackMaster(p)):
 		t.indirect = t.indirect || c.replicaOnly() && !c.knowsReplica(since-recoveryTime) && w.steadyReplicas(w.master(), since-recoveryTime, never) > 0
 		t.indirect = t.indirect || !c.replicaOnly() && !c.masterExplainsHold(since)
-		if c.onlyResetExplains(since) {
-			t.afterReset += sampleInterval
-		}
 		w.measureHold(c)
 	case c.acknowledges() && len(cmd.attempts) == 0 && w.mayAwaitConfirmation(cmd): // the check of rights waits behind a confirmation
 		t.confirming += sampleInterval
@@ -209,8 +205,6 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return knownAs("wait-starts-again")
 	case t.otherLogin > slack:
 		return knownAs("refused-login-delays-other-clients")
-	case t.afterReset > slack:
-		return knownAs("reset-stops-replica-listener")
 	case t.held > limit:
 		return exemptAs("connection-needs-time")
 	case t.held+t.silent > limit:

@@ -163,21 +163,6 @@ func (c *client) loginRefused(since time.Duration) bool {
 	return c.process.loginRefused() || c.movedAt >= since && slices.ContainsFunc(c.formerProcesses, (*process).loginRefused)
 }
 
-// mayLackReplica reports whether a listener with role: replica may have been without one, or have
-// changed it.
-func (c *client) mayLackReplica(since time.Duration) bool {
-	return c.replicaFailed(since) || c.sentinelForgotReplicas(since)
-}
-
-func (c *client) sentinelForgotReplicas(since time.Duration) bool {
-	return c.w.lackedReplicas(since-recoveryTime) || c.w.lackedMaster(since-revocationTime) // SENTINEL MONITOR starts with an older epoch
-}
-
-// onlyResetExplains reports whether the client's replica is fine, and only a Sentinel has forgotten it.
-func (c *client) onlyResetExplains(since time.Duration) bool {
-	return c.replicaOnly() && !c.replicaFailed(since) && c.sentinelForgotReplicas(since)
-}
-
 func (c *client) replicaFailed(since time.Duration) bool {
 	m := c.w.master()
 	since -= recoveryTime
@@ -211,7 +196,7 @@ func (c *client) listenerUsed(u *upstream, since time.Duration) bool {
 // mayBeHeld reports whether the client's commands may have had to wait in holdfast.
 func (c *client) mayBeHeld(since time.Duration) bool {
 	if c.replicaOnly() {
-		return c.mayLackReplica(since)
+		return c.replicaFailed(since)
 	}
 	resumeTime := 2 * sampleInterval
 	if c.process != c.holdfast.current || c.movedAt >= since {

@@ -3,9 +3,6 @@ package rules
 // KnownFaults lists the violations that a run reports without failing.
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
-	{"all-ignores-promoted-replica", 1, "TestAllWaitsForReplicaThatUnreachableLeaderPromoted", "acknowledge: all leaves out a promoted replica if the leader is unreachable"},
-	{"all-ignores-rejoining-replica", 1, "TestAllWaitsForPreferredReplicaThatRejoins", "acknowledge: all leaves out a preferred node that runs and is about to follow"},
-	{"all-ignores-hidden-replica", 2, "TestAllWaitsForHiddenReplica", "acknowledge: all leaves out a hidden replica as soon as it has no link"},
 	{"max-unreplicated-has-several-clocks", 3, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
 	{"switchover-ignores-other-holdfasts", 2, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
 	{"switchover-ignores-tunnels", 1, "TestSwitchoverKeepsWritesOfTunnel", "a switchover succeeds, and loses writes that were in flight in a tunnel"},
@@ -34,7 +31,6 @@ var KnownFaults = []KnownFault{
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
 	{"unsent-command-has-no-deadline", 1, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has one of holdfast's own before it, such as CLIENT SETNAME"},
-	{"reset-stops-replica-listener", 2, "TestReplicaListenerSurvivesSentinelReset", "role: replica has no replica while a Sentinel lists none"},
 	{"hold-counts-as-unreplicated", 1, "TestMaxUnreplicatedSurvivesAbortedFailover", "max_unreplicated refuses writes after a hold, in which no confirmation was requested"},
 	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},

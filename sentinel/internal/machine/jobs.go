@@ -12,7 +12,7 @@ type JobKind uint8
 // The kinds of jobs.
 const (
 	ProbeMaster JobKind = iota // probe the master, or the replica that is about to replace it; results in a Probe
-	ProbeNode                  // probe another node; results in a nodeVersion
+	ProbeNode                  // probe another node; results in a NodeProbe
 	DemoteOld                  // demote an old master; results in a DemotionResult
 )
 
@@ -32,7 +32,7 @@ type Job struct {
 	Baseline         RestartBaseline
 	NeedsMinReplicas bool // also read min-replicas-to-write
 
-	Version nodeVersion // for ProbeNode
+	NeedsSettings bool // for ProbeNode
 }
 
 // scheduleJobs lists the wanted jobs in out, and moves its WakeAt to the first that is not due yet.
@@ -40,8 +40,8 @@ func (m *Machine) scheduleJobs(out *Output) {
 	if d, at := m.nextDemotion(); d.OldMaster != "" {
 		out.Jobs = append(out.Jobs, Job{JobID: JobID{DemoteOld, d.OldMaster, d}, DueAt: at})
 	}
-	if v := m.nextVersionQuery(out.Replicas); v.addr != "" {
-		out.Jobs = append(out.Jobs, Job{JobID: JobID{Kind: ProbeNode, Addr: v.addr}, Version: v})
+	if m.probes[m.addr].Status != StatusUnprobed {
+		out.Jobs = append(out.Jobs, m.nodeProbes()...)
 	}
 	if addr, at := m.nextProbe(); addr != "" {
 		out.Jobs = append(out.Jobs, Job{JobID: JobID{Kind: ProbeMaster, Addr: addr}, DueAt: at,

@@ -85,8 +85,13 @@ type Machine struct {
 	lineage          Lineage
 	probeRequestedAt time.Time     // a new connection is waiting for a probe that starts after this; see View.Verify
 	replicas         replicaCounts // as reported by the master
-	usable           replicaHistory
-	streams          StreamHistory
+
+	// The table of nodes, and what is derived from it.
+	nodes              map[string]*Node // by address, including the master
+	otherNodes         []Node           // a sorted copy without the master, as of the end of the last step; immutable
+	sentinelsHideNodes bool             // a Sentinel knows replicas that it does not list
+	usable             replicaHistory
+	streams            StreamHistory
 
 	view     View
 	reason   string // current reason; view.Reason is the one the View began with
@@ -106,6 +111,7 @@ func New(name string, opts Options, now time.Time) *Machine {
 		groupIDs:   make(map[string]bool),
 		fences:     make(map[string]*fence),
 		oldMasters: make(map[string]oldMaster),
+		nodes:      make(map[string]*Node),
 		probes:     make(map[string]Probe),
 		counts:     counters{Events: make(map[string]uint64), RejectedReports: make(map[string]uint64)},
 		view:       View{Name: name, Seq: 1, Reason: reasonNoReport, Since: now, stats: new(atomic.Pointer[MasterStats])},

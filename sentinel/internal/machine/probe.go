@@ -7,6 +7,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/replicalimit"
 )
 
 // Status classifies the result of a role probe.
@@ -30,16 +31,18 @@ func (s Status) String() string { return probeStatusNames[s] }
 
 // Probe is the result of one role probe.
 type Probe struct {
-	Addr         string
-	StartedAt    time.Time // everything in the result is newer than this
-	FinishedAt   time.Time
-	Status       Status
-	LoginRefused bool   // StatusAuthRequired because holdfast's login was refused
-	ConnRefused  bool   // StatusConnFailed because nothing listens at the address
-	Busy         bool   // it has refused INFO because a script is running
-	Reason       string // describes the node's reply, or the error
-	Announced    string // host:port as the node announces itself, if the caller has set it
-	Greeting     []byte // the reply to HELLO; nil if the node does not know it
+	Addr          string
+	StartedAt     time.Time // everything in the result is newer than this
+	FinishedAt    time.Time
+	Status        Status
+	LoginRefused  bool   // StatusAuthRequired because holdfast's login was refused
+	ConnRefused   bool   // StatusConnFailed because nothing listens at the address
+	Busy          bool   // it has refused INFO because a script is running
+	Reason        string // describes the node's reply, or the error
+	Announced     string // host:port as the node announces itself, if the caller has set it
+	MasterAddr    string // the address to dial for Info.Master
+	LinksFromRole bool   // INFO is refused, so Info.Links has only names and offsets
+	Greeting      []byte // the reply to HELLO; nil if the node does not know it
 
 	nodeinfo.Info // as far as the node allows INFO
 
@@ -57,7 +60,7 @@ type Probe struct {
 // between the replies.
 func (p *Probe) SetInfo(role string, info nodeinfo.Info) {
 	p.Info = info
-	for _, l := range info.Links {
+	for _, l := range info.Links[:min(len(info.Links), replicalimit.Listed)] {
 		p.replicas = append(p.replicas, connectedReplica{Link: l})
 		p.ackedOffset = max(p.ackedOffset, l.Offset)
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 func TestMachineHasNoNetworkClockOrGoroutine(t *testing.T) {
-	allowed := strings.Fields(`cmp context errors fmt maps math net/netip slices strconv strings sync/atomic time
+	allowed := strings.Fields(`cmp context errors fmt maps math slices strconv strings sync/atomic time
 		holdfast/config holdfast/durations holdfast/internal/nodeinfo holdfast/internal/plural holdfast/internal/replicalimit`)
 	forbidden := regexp.MustCompile(`^(time\.(Now|Since|Until|Sleep|After|Tick|New)|context\.With|nodeinfo\.(Query|ConfigGet))`)
 	files, _ := filepath.Glob("*.go")

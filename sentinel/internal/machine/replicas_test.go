@@ -44,7 +44,7 @@ func TestReplicaListFallsBackToSentinelReports(t *testing.T) {
 	want("another Sentinel is reachable")
 }
 
-// For a master with constant writes, timeBehind is accurate for lags from seconds to minutes, at
+// For a master with constant writes, lagAt is accurate for lags from seconds to minutes, at
 // both fast and slow probe rates.
 func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 	for _, interval := range []time.Duration{MinProbeInterval, probeInterval} {
@@ -56,8 +56,8 @@ func TestTimeBehindIsAccurateForLongLags(t *testing.T) {
 			m.recordOffset(m.verified, false)
 		}
 		for _, lag := range []time.Duration{2 * time.Second, 10 * time.Second, time.Minute, 10 * time.Minute} {
-			if got := m.timeBehind(offsetAt(lag)); got > lag || got < lag*3/4-interval {
-				t.Errorf("probe interval %v: timeBehind = %v, want about %v", interval, got, lag)
+			if _, got := m.lagAt(offsetAt(lag), now); got > lag || got < lag*3/4-interval {
+				t.Errorf("probe interval %v: lagAt = %v, want about %v", interval, got, lag)
 			}
 		}
 		if len(m.offsetMarks) > maxOffsetMarks {

@@ -17,7 +17,8 @@ import (
 // ClusterState is what the nodes and the Sentinels have just reported.
 type ClusterState struct {
 	Now       time.Time
-	Nodes     map[string]Probe // by address; Master is resolved
+	Table     []Node
+	Nodes     map[string]Probe // by address; newer than those in Table
 	Sentinels Tally            // only those that replied are reachable
 }
 
@@ -32,7 +33,7 @@ func (f Failure) Plan(c ClusterState) (RequestPlan, error) {
 	if err := f.checkSentinels(c); err != nil {
 		return RequestPlan{}, err
 	}
-	replicas := f.LiveReplicas(c.Sentinels)
+	replicas := f.LiveReplicas(c.Table)
 	if len(replicas) == 0 {
 		return RequestPlan{}, errors.New("the Sentinels know no replica that is up")
 	}
@@ -52,19 +53,15 @@ func (f Failure) Plan(c ClusterState) (RequestPlan, error) {
 	return RequestPlan{LeaseReplica: replicas[0].Address, Sentinel: asked.Via}, err
 }
 
-// LiveReplicas returns the replicas that the Sentinels list, sorted by announced address. It leaves
+// LiveReplicas returns the replicas in the table, sorted by announced address. It leaves
 // out those that all Sentinels consider down, unless they were attached to the master at its last
 // probe.
-func (f Failure) LiveReplicas(t Tally) (live []Replica) {
-	for _, r := range t.Reachable {
-		for _, replica := range r.Replicas {
-			isListed := slices.ContainsFunc(live, func(other Replica) bool { return other.Address == replica.Address })
-			if !isListed && replica.Address != f.Master.Addr && (!IsDown(replica) || slices.Contains(f.Data.Attached, replica.announced)) {
-				live = append(live, replica)
-			}
+func (f Failure) LiveReplicas(table []Node) (live []Replica) {
+	for _, n := range slices.SortedFunc(slices.Values(table), func(a, b Node) int { return cmp.Compare(a.Announced, b.Announced) }) {
+		if n.Public && (!n.isDownForAll() || slices.Contains(f.Data.Attached, n.Name())) {
+			live = append(live, n.Replica)
 		}
 	}
-	slices.SortFunc(live, func(a, b Replica) int { return cmp.Compare(a.announced, b.announced) })
 	return live
 }
 
@@ -136,7 +133,7 @@ func (f Failure) checkCrashed(c ClusterState, replicas []Replica) error {
 	for _, replica := range replicas {
 		p := c.Nodes[replica.Address]
 		switch {
-		case p.Status != StatusReplica || p.Master != f.Master.Addr:
+		case p.Status != StatusReplica || p.MasterAddr != f.Master.Addr:
 			return fmt.Errorf("replica %s", p.Reason)
 		case !p.LinkDown:
 			return fmt.Errorf("replica %s still has its link to the master", p.Addr)
@@ -250,8 +247,8 @@ func (f Failure) checkDemoted(c ClusterState, replicas []Replica) error {
 	if master.Status != StatusReplica || !master.HasStream {
 		return errors.New("the master " + master.Reason)
 	}
-	if !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == master.Master }) {
-		return fmt.Errorf("the master replicates from %s, which is not one of its replicas", master.Master)
+	if !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == master.MasterAddr }) {
+		return fmt.Errorf("the master replicates from %s, which is not one of its replicas", master.MasterAddr)
 	}
 	if err := checkListed(c, replicas); err != nil {
 		return err

@@ -15,7 +15,7 @@ func crashedCluster() (Failure, *ClusterState) {
 	now := time.Unix(1e9, 0)
 	c := &ClusterState{Now: now, Nodes: map[string]Probe{"m": {Addr: "m", Status: StatusConnFailed, ConnRefused: true}}}
 	for _, addr := range []string{"a", "b"} {
-		c.Nodes[addr] = Probe{Addr: addr, Status: StatusReplica, Info: nodeinfo.Info{Master: "m", Offset: 100, ReplicaOffset: 100, Priority: 100, Keys: 1,
+		c.Nodes[addr] = Probe{Addr: addr, Status: StatusReplica, MasterAddr: "m", Info: nodeinfo.Info{Offset: 100, ReplicaOffset: 100, Priority: 100, Keys: 1,
 			History: nodeinfo.History{ID: "x"}, HasStream: true, LinkDown: true}}
 	}
 	c.Sentinels.Known = 3
@@ -72,7 +72,7 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 	demoted := func() { // m follows a, and b follows m
 		f.Kind = masterDemoted
 		c.Nodes["m"] = c.Nodes["b"]
-		node("m", func(p *Probe) { p.Addr, p.Master = "m", "a" })
+		node("m", func(p *Probe) { p.Addr, p.MasterAddr = "m", "a" })
 		node("a", func(p *Probe) { p.Status = StatusMaster })
 	}
 	for name, test := range map[string]struct {
@@ -135,13 +135,20 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 				p.History, p.Offset = nodeinfo.History{ID: "y", PrevID: "x", PrevOffset: 100}, 120
 			})
 		}, "a lacks data that m has"},
-		"demoted to another cluster":    {func() { demoted(); node("m", func(p *Probe) { p.Master = "z" }) }, "not one of its replicas"},
+		"demoted to another cluster":    {func() { demoted(); node("m", func(p *Probe) { p.MasterAddr = "z" }) }, "not one of its replicas"},
 		"demoted, a Sentinel is silent": {func() { demoted(); c.Sentinels.Reachable = c.Sentinels.Reachable[:2] }, "may be leading a failover"},
 		"demoted, down soon":            {func() { demoted(); last().Role, last().RoleSince = "slave", c.Now.Add(-49*time.Second) }, "starts a failover itself"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f, c = crashedCluster()
 			test.change()
+			m := New("mymaster", Options{Timeout: time.Second}, c.Now)
+			m.addr, m.epoch = f.Master.Addr, f.Master.Epoch
+			for _, r := range c.Sentinels.Reachable {
+				m.sentinels[r.Via] = &sentinelState{Member: Member{Addr: r.Via, ID: r.ID}, report: r}
+			}
+			m.updateNodes()
+			c.Table = m.otherNodes
 			plan, err := f.Plan(*c)
 			if test.wait == "" && (err != nil || plan != RequestPlan{LeaseReplica: "a", Sentinel: "s1"}) {
 				t.Errorf("plan = %+v, %v; want the lease on a and a request to s1", plan, err)

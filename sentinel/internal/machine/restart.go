@@ -138,7 +138,7 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 	l := &m.lineage
 	var ahead []string
 	for _, r := range p.Restart.Replicas {
-		listed, isListed := m.replicaSource().replica(r.Addr)
+		n := m.nodes[r.Addr]
 		connected, _ := p.findReplica(r.Announced)
 		online := connected.State == "online" ||
 			slices.ContainsFunc(p.Restart.Master.Links, func(l nodeinfo.Link) bool { return l.Name == r.Announced && l.State == "online" })
@@ -146,7 +146,7 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 		case !m.opts.RequestFailover:
 		case r.isAhead(l.Accepted, p.History):
 			ahead = append(ahead, r.Addr)
-		case r.Keys < 0 && isListed && !IsDown(listed) && !online: // it is loading, or does not reply
+		case r.Keys < 0 && n != nil && len(n.Listings) > 0 && !n.isDown() && !online: // it is loading, or does not reply
 			ahead = append(ahead, r.Addr+" (which cannot be checked yet)")
 		}
 	}

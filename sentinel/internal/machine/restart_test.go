@@ -98,6 +98,7 @@ func TestRestartedMasterIsHeldWhileReplicaMayHaveMoreData(t *testing.T) {
 			m := New("mymaster", Options{RequestFailover: true}, time.Unix(1e9, 0))
 			m.addr = "a"
 			m.sentinels["s"] = &sentinelState{report: Report{Via: "s", Addr: "a", Replicas: []Replica{{Address: "r", Flags: c.flags}}}}
+			m.updateNodes()
 			m.checkLineage(Probe{Addr: "a", Info: nodeinfo.Info{RunID: "1", Offset: 100, Keys: 10, History: nodeinfo.History{ID: "old"}}})
 			restarted := Probe{Addr: "a", Restart: RestartInfo{Replicas: []Probe{c.replica}}, Info: nodeinfo.Info{RunID: "2", History: nodeinfo.History{ID: "new", UsesSnapshots: true}}}
 			m.checkLineage(restarted)
@@ -131,6 +132,7 @@ func TestDeadReplicaIsNotQueriedBeforePause(t *testing.T) {
 	m := New("mymaster", Options{RequestFailover: true}, time.Unix(1e9, 0))
 	m.addr, m.lineage.Last = "a", dataSample{Address: "a", RunID: "1"}
 	m.sentinels["s"] = &sentinelState{report: Report{Via: "s", Addr: "a", Replicas: []Replica{{Address: "dead", Flags: "s_down,slave"}, {Address: "up", Flags: "slave"}}}}
+	m.updateNodes()
 	if got := m.restartBaseline("a").Replicas; len(got) != 1 || got[0].Address != "up" {
 		t.Errorf("replicas to query = %+v, want only the one that is up", got)
 	}

@@ -3,6 +3,7 @@ package machine
 import (
 	"context"
 	"fmt"
+	"math"
 	"net"
 	"slices"
 	"strconv"
@@ -81,10 +82,13 @@ func (s *scenario) parseReport(words []string) Report {
 		case "peer":
 			i++
 			r.Peers = append(r.Peers, Member{Addr: words[i], ID: words[i]})
-		case "replicas", "still-master", "selected":
+		case "hides":
+			r.NumReplicas = math.MaxInt
+		case "replicas", "still-master", "selected", "down-replicas", "unreached":
 			list = w
 		default:
-			replica := Replica{Address: s.nodeAddr(w), Flags: "slave", Role: "slave", Master: addr, LinkUp: true}
+			replica := Replica{Address: s.nodeAddr(w), Flags: "slave", Role: "slave", Master: addr, LinkUp: true, Priority: DefaultPriority}
+			replica.RunID, replica.announced = "run of "+replica.Address, replica.Address
 			i := slices.IndexFunc(r.Replicas, func(other Replica) bool { return other.Address == replica.Address })
 			if i >= 0 {
 				replica = r.Replicas[i]
@@ -93,6 +97,10 @@ func (s *scenario) parseReport(words []string) Report {
 			switch list {
 			case "still-master":
 				replica.Role, replica.Master = "master", ""
+			case "down-replicas":
+				replica.Flags, replica.Refused = "s_down,slave", "is down"
+			case "unreached":
+				replica.Flags, replica.Refused, replica.RunID, replica.Master = "slave,disconnected", "is disconnected", "", ""
 			case "selected":
 				replica.Flags = "slave,promoted"
 			case "":

@@ -27,6 +27,7 @@ import (
 //
 //	set release promoted|confirmed | set fence_timeout 5s | set require_quorum
 //	set demote_old_master | set lineage require | set alerts (also print alerts)
+//	set nodes                   see scenario_nodes_test.go
 //	host db1 A                  a host name and the node it resolves to
 //	T watch s1 s2 discovered s3 the configured Sentinels, then the discovered ones
 //	T s1 s2 reports A epoch 1   what these Sentinels report from now on; options:
@@ -74,6 +75,8 @@ type scenario struct {
 	lastProbed     string // address of the last probe
 	seq            uint64 // Seq of the last printed View
 	logged         map[string]bool
+	scripted       map[string]scriptedNode // by address; nil without "set nodes"
+	lastNodes      string                  // last printed table
 	printAlerts    bool
 	alert          bool // last printed alert state
 	shortAlert     bool // last printed short alert state
@@ -194,6 +197,9 @@ func (s *scenario) runCommand(words []string) {
 		s.runSentinelCommand(words)
 	default:
 		s.nodes[s.nodeAddr(words[0])] = s.parseProbeResult(words[1:])
+		if s.scripted != nil {
+			s.scriptNode(s.nodeAddr(words[0]), words[1:])
+		}
 	}
 }
 
@@ -209,6 +215,8 @@ func (s *scenario) setOption(words []string) {
 		s.opts.DemoteOldMaster = true
 	case "require_quorum":
 		s.opts.RequireQuorum = true
+	case "nodes":
+		s.scripted = make(map[string]scriptedNode)
 	case "alerts":
 		s.printAlerts = true
 	default:
@@ -328,6 +336,10 @@ func (s *scenario) defaultPeers(self *fakeSentinel) (peers []Member) {
 
 // applyOutputs starts the work that the state machine requests, and prints its output.
 func (s *scenario) applyOutputs() {
+	if s.scripted != nil {
+		s.probeNodes()
+		defer s.printNodes()
+	}
 	if s.last.Poll {
 		for _, fake := range s.sentinels {
 			if !fake.nextPollAt.IsZero() && fake.nextPollAt.After(s.now.Add(2*latency)) {
@@ -395,6 +407,7 @@ func (s *scenario) startProbe(addr string) {
 	if p.Status == StatusTimeout {
 		p.FinishedAt = s.now.Add(s.opts.Timeout)
 	}
+	s.addLinks(&p)
 	s.probing = &p
 	if s.lastProbed != addr {
 		s.lastProbed = addr

@@ -22,8 +22,8 @@ func (m *Machine) stale() Stale {
 	isMaster := recent && p.Status == StatusMaster
 	// If holdfast cannot log in, the links come from the Sentinels, unless it could earlier.
 	fromSentinels := recent && p.Status == StatusAuthRequired && !m.hasMasterInfo()
-	source := m.replicaSource()
-	return Stale{Links: !isMaster && !fromSentinels, Attached: !isMaster || p.RunID == "", List: source.Via == "" || !m.isRecent(source)}
+	sources := m.listingSources()
+	return Stale{Links: !isMaster && !fromSentinels, Attached: !isMaster || p.RunID == "", List: !slices.ContainsFunc(sources, m.isRecent)}
 }
 
 // Mask returns a copy of replicas without the observations that are out of date.

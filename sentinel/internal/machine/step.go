@@ -6,7 +6,7 @@ import (
 )
 
 // Input is something that has happened: one of the types below, or a report, event, Probe,
-// nodeVersion, DemotionResult or ManualFence. A predecessor's Lineage may be the first one.
+// NodeProbe, DemotionResult or ManualFence. A predecessor's Lineage may be the first one.
 type Input interface{ isInput() }
 
 type (
@@ -33,7 +33,7 @@ func (ProbeRequest) isInput()   {}
 func (Report) isInput()         {}
 func (Event) isInput()          {}
 func (Probe) isInput()          {}
-func (nodeVersion) isInput()    {}
+func (NodeProbe) isInput()      {}
 func (DemotionResult) isInput() {}
 func (ManualFence) isInput()    {}
 func (Lineage) isInput()        {}
@@ -54,6 +54,7 @@ type Snapshot struct {
 	TakenAt      time.Time
 	Foreign      map[string]bool // addresses of Sentinels that belong to another group
 	Lineage      Lineage
+	Nodes        []Node // the table without the master, sorted by address
 	Streams      StreamHistory
 	Sentinels    Tally
 	MasterProbe  Probe // the latest, whatever its result
@@ -80,8 +81,8 @@ func (m *Machine) Step(now time.Time, in Input) Output {
 		m.handleEvent(in)
 	case Probe:
 		m.handleProbe(in)
-	case nodeVersion:
-		m.handleVersion(in)
+	case NodeProbe:
+		m.handleNodeProbe(in)
 	case Suspicion:
 		m.handleDoubt(in.Seq)
 	case ProbeRequest:
@@ -94,7 +95,8 @@ func (m *Machine) Step(now time.Time, in Input) Output {
 		m.inheritLineage(in)
 	}
 	m.updateStreams()
-	m.updateReplicaSet(m.currentReplicas())
+	m.updateNodes()
+	m.updateReplicaSet()
 
 	out := Output{Snapshot: m.takeSnapshot(), Poll: m.wantPoll, Logs: m.logQueue}
 	if m.logQueue = nil; m.wantPoll {
@@ -110,7 +112,7 @@ func (m *Machine) takeSnapshot() *Snapshot {
 	t := m.tallySentinels()
 	s := &Snapshot{
 		MasterStats: m.stats(t), TakenAt: m.now, Foreign: maps.Clone(m.foreign), Lineage: m.lineage, Streams: m.streams, Sentinels: t,
-		MasterProbe: m.probes[m.addr], Failure: m.failure(), RestartWatch: m.restartWatch(t),
+		Nodes: m.otherNodes, MasterProbe: m.probes[m.addr], Failure: m.failure(), RestartWatch: m.restartWatch(t),
 		Alert: !m.alertDeadline().IsZero(), ShortAlert: !m.shortAlertDeadline().IsZero(), FencedBySwitchover: m.isFencedBySwitchover(),
 	}
 	m.view.stats.Store(&s.MasterStats)

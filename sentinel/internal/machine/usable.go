@@ -2,20 +2,11 @@ package machine
 
 import (
 	"cmp"
-	"net/netip"
 	"slices"
 	"time"
 
 	"holdfast/config"
 )
-
-// Usable reports whether the replica has its master's data and receives its writes: it is connected
-// and not loading, the master has heard from it within MaxSilence, and it knows the master's
-// commands. Reads, acknowledgement and the status rely only on such replicas.
-func (r *Replica) Usable() bool { return r.LinkUp && !r.Older }
-
-// IsSilent reports whether the master still lists the replica as online, but no longer hears from it.
-func IsSilent(r Replica) bool { return r.Sync == "online" && !r.LinkUp && !r.Loading }
 
 // MaxSilence is how long a replica that acknowledges nothing stays usable.
 const MaxSilence = maxAttachedLag
@@ -29,7 +20,7 @@ type ReplicaAck struct {
 // ReplicaSet says which of a master's replicas can confirm a write, and which must. It is immutable.
 type ReplicaSet struct {
 	ObservedAt time.Time // start of the probe that Usable comes from; zero if the master refuses INFO
-	Usable     int       // including replicas that the Sentinels do not list
+	Usable     int       // usable replicas that could take over, including hidden ones
 	Expected   int       // replicas that are connected or, just after a promotion, are about to connect
 	Preferred  string    // address of a replica that is not usable, but that Sentinel would promote first; "" if none
 
@@ -41,10 +32,10 @@ type ReplicaSet struct {
 	// BelowMinReplicas is set from PromotedAt until the master first satisfies min-replicas-to-write.
 	BelowMinReplicas bool
 
-	listed   []string     // names of the replicas that the Sentinels list
-	older    []string     // names of the replicas that may skip the master's commands
-	silent   []ReplicaAck // replicas that have acknowledged nothing recently; the offset is anyOffset if unknown
-	required []string     // names of the replicas without which "all" is not satisfied
+	canTakeOver map[string]bool // by name; nil if all replicas count
+	older       []string        // names of the replicas that may skip the master's commands
+	silent      []ReplicaAck    // replicas that have acknowledged nothing recently; the offset is anyOffset if unknown
+	required    []string        // names of the replicas without which "all" is not satisfied
 }
 
 const anyOffset = -1
@@ -69,7 +60,7 @@ func (s *ReplicaSet) Lacks(n config.Replicas) bool {
 // Confirmation is what a master's list of replicas proves.
 type Confirmation struct {
 	Offset   int64  // everything up to this offset is on enough replicas; 0 if nothing is
-	Usable   int    // number of usable replicas
+	Usable   int    // number of usable replicas that count
 	Required int    // number of usable replicas that must confirm
 	Missing  string // name of a replica that must confirm, but is not usable; "" if none
 	WaitFor  int    // the count for a WAIT that ends once they have; WAIT also counts older replicas
@@ -80,7 +71,8 @@ func (c Confirmation) Lacks() bool { return c.Usable < c.Required || c.Missing !
 
 // Confirm returns how far n replicas, or all, have confirmed the master's writes. acks comes from
 // the master's reply to ROLE, and is newer than the set. A replica that has reached target is not
-// silent, whatever the set says.
+// silent, whatever the set says. "All" waits for every usable replica, but like a number it is
+// satisfied only by those that could take over.
 func (s *ReplicaSet) Confirm(acks []ReplicaAck, n config.Replicas, target int64) Confirmation {
 	c := Confirmation{Required: max(1, int(n))}
 	usable := make([]ReplicaAck, 0, 8)
@@ -94,10 +86,17 @@ func (s *ReplicaSet) Confirm(acks []ReplicaAck, n config.Replicas, target int64)
 			usable = append(usable, ack)
 		}
 	}
+	counts := func(ack ReplicaAck) bool { return s.canTakeOver == nil || s.canTakeOver[ack.Name] }
+	if n != config.AckAll || !slices.ContainsFunc(usable, counts) {
+		usable = slices.DeleteFunc(usable, func(ack ReplicaAck) bool { return !counts(ack) })
+	}
 	if c.Usable = len(usable); n == config.AckAll {
 		c.Required = max(1, c.Usable)
-		if c.Missing = s.findMissing(usable); c.Missing != "" {
-			c.Required = c.Usable + 1
+		for _, name := range s.required {
+			if !slices.ContainsFunc(usable, func(ack ReplicaAck) bool { return ack.Name == name }) {
+				c.Missing, c.Required = name, c.Usable+1
+				break
+			}
 		}
 	}
 	c.WaitFor += c.Required
@@ -106,35 +105,4 @@ func (s *ReplicaSet) Confirm(acks []ReplicaAck, n config.Replicas, target int64)
 		c.Offset = usable[c.Required-1].Offset
 	}
 	return c
-}
-
-// findMissing returns the name of a required replica that is not among the usable ones, or "".
-func (s *ReplicaSet) findMissing(usable []ReplicaAck) string {
-	matched := 0 // required addresses that are taken to be unlisted host names
-	for _, name := range s.required {
-		if slices.ContainsFunc(usable, func(ack ReplicaAck) bool { return ack.Name == name }) {
-			continue
-		}
-		unlisted := 0
-		for _, ack := range usable {
-			if s.isUnlistedHostName(ack.Name) {
-				unlisted++
-			}
-		}
-		if matched++; isHostName(name) || matched > unlisted {
-			return name
-		}
-	}
-	return ""
-}
-
-// isUnlistedHostName reports whether a replica announces a host name that the Sentinels do not list.
-// Without announce-hostnames, they list its address instead. Such replicas can only be counted.
-func (s *ReplicaSet) isUnlistedHostName(name string) bool {
-	return isHostName(name) && !slices.Contains(s.listed, name)
-}
-
-func isHostName(hostPort string) bool {
-	_, err := netip.ParseAddrPort(hostPort)
-	return err != nil
 }

@@ -9,27 +9,29 @@ import (
 func TestConfirm(t *testing.T) {
 	type acks = []ReplicaAck
 	const target, all = 100, config.AckAll
+	onlyA := ReplicaSet{canTakeOver: map[string]bool{"a": true}}
 	for name, c := range map[string]struct {
 		set  ReplicaSet
 		acks acks
 		n    config.Replicas
 		want Confirmation
 	}{
-		"the fastest of two":    {ReplicaSet{}, acks{{"a", 50}, {"b", 100}}, 1, Confirmation{100, 2, 1, "", 1}},
-		"two of three":          {ReplicaSet{}, acks{{"a", 50}, {"b", 100}, {"c", 70}}, 2, Confirmation{70, 3, 2, "", 2}},
-		"all":                   {ReplicaSet{}, acks{{"a", 50}, {"b", 100}}, all, Confirmation{50, 2, 2, "", 2}},
-		"all of none":           {ReplicaSet{}, nil, all, Confirmation{0, 0, 1, "", 1}},
-		"loading":               {ReplicaSet{}, acks{{"a", 0}, {"b", 100}}, all, Confirmation{100, 1, 1, "", 1}},
-		"older":                 {ReplicaSet{older: []string{"b"}}, acks{{"a", 50}, {"b", 100}}, 1, Confirmation{50, 1, 1, "", 2}},
-		"silent":                {ReplicaSet{silent: acks{{"a", 50}}}, acks{{"a", 50}}, 1, Confirmation{0, 0, 1, "", 1}},
-		"no longer silent":      {ReplicaSet{silent: acks{{"a", 50}}}, acks{{"a", 60}}, 1, Confirmation{60, 1, 1, "", 1}},
-		"down, without INFO":    {ReplicaSet{silent: acks{{"a", anyOffset}}}, acks{{"a", 60}}, 1, Confirmation{0, 0, 1, "", 1}},
-		"down, but confirming":  {ReplicaSet{silent: acks{{"a", anyOffset}}}, acks{{"a", 100}}, 1, Confirmation{100, 1, 1, "", 1}},
-		"required":              {ReplicaSet{required: []string{"a"}}, acks{{"b", 100}, {"c", 100}}, all, Confirmation{0, 2, 3, "a", 3}},
-		"listed by address":     {ReplicaSet{required: []string{"10.0.0.1:1"}}, acks{{"a:1", 100}}, all, Confirmation{100, 1, 1, "", 1}},
-		"two listed by address": {ReplicaSet{required: []string{"10.0.0.1:1", "10.0.0.2:1"}}, acks{{"a:1", 100}}, all, Confirmation{0, 1, 2, "10.0.0.2:1", 2}},
-		"listed by name":        {ReplicaSet{listed: []string{"a:1"}, required: []string{"10.0.0.1:1"}}, acks{{"a:1", 100}}, all, Confirmation{0, 1, 2, "10.0.0.1:1", 2}},
-		"required by all only":  {ReplicaSet{required: []string{"a"}}, acks{{"b", 100}}, 1, Confirmation{100, 1, 1, "", 1}},
+		"the fastest of two":   {ReplicaSet{}, acks{{"a", 50}, {"b", 100}}, 1, Confirmation{100, 2, 1, "", 1}},
+		"two of three":         {ReplicaSet{}, acks{{"a", 50}, {"b", 100}, {"c", 70}}, 2, Confirmation{70, 3, 2, "", 2}},
+		"all":                  {ReplicaSet{}, acks{{"a", 50}, {"b", 100}}, all, Confirmation{50, 2, 2, "", 2}},
+		"all of none":          {ReplicaSet{}, nil, all, Confirmation{0, 0, 1, "", 1}},
+		"loading":              {ReplicaSet{}, acks{{"a", 0}, {"b", 100}}, all, Confirmation{100, 1, 1, "", 1}},
+		"older":                {ReplicaSet{older: []string{"b"}}, acks{{"a", 50}, {"b", 100}}, 1, Confirmation{50, 1, 1, "", 2}},
+		"silent":               {ReplicaSet{silent: acks{{"a", 50}}}, acks{{"a", 50}}, 1, Confirmation{0, 0, 1, "", 1}},
+		"no longer silent":     {ReplicaSet{silent: acks{{"a", 50}}}, acks{{"a", 60}}, 1, Confirmation{60, 1, 1, "", 1}},
+		"down, without INFO":   {ReplicaSet{silent: acks{{"a", anyOffset}}}, acks{{"a", 60}}, 1, Confirmation{0, 0, 1, "", 1}},
+		"down, but confirming": {ReplicaSet{silent: acks{{"a", anyOffset}}}, acks{{"a", 100}}, 1, Confirmation{100, 1, 1, "", 1}},
+		"required":             {ReplicaSet{required: []string{"a"}}, acks{{"b", 100}, {"c", 100}}, all, Confirmation{0, 2, 3, "a", 3}},
+		"b cannot take over":   {onlyA, acks{{"a", 50}, {"b", 100}}, 1, Confirmation{50, 1, 1, "", 1}},
+		"b alone":              {onlyA, acks{{"b", 100}}, 1, Confirmation{0, 0, 1, "", 1}},
+		"b alone, for all":     {onlyA, acks{{"b", 100}}, all, Confirmation{0, 0, 1, "", 1}},
+		"all waits for b":      {onlyA, acks{{"a", 100}, {"b", 50}}, all, Confirmation{50, 2, 2, "", 2}},
+		"required by all only": {ReplicaSet{required: []string{"a"}}, acks{{"b", 100}}, 1, Confirmation{100, 1, 1, "", 1}},
 	} {
 		if got := c.set.Confirm(c.acks, c.n, target); got != c.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, c.want)

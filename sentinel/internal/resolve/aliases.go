@@ -2,6 +2,7 @@ package resolve
 
 import (
 	"cmp"
+	"context"
 	"maps"
 	"net"
 	"net/netip"
@@ -93,4 +94,25 @@ func (r *Resolver) DialTargets(addr string) (all []netip.AddrPort) {
 	}
 	slices.SortFunc(all, netip.AddrPort.Compare)
 	return slices.Compact(all)
+}
+
+// All returns every address at which a Sentinel might list the node that announces itself as name, a
+// host:port, with the one to dial first. A Sentinel may have resolved the name itself, so the address
+// map applies to the results too. All waits only for a name that has never been resolved.
+func (r *Resolver) All(ctx context.Context, name string) (all []string) {
+	host, port, _ := net.SplitHostPort(name)
+	ctx, stopWaiting := context.WithCancel(ctx)
+	defer stopWaiting()
+	if r.Cached(host, port) != "" {
+		stopWaiting()
+	}
+	preferred, err := r.Other(ctx, host, port)
+	if err != nil {
+		return nil
+	}
+	all = append(all, preferred)
+	for _, target := range r.DialTargets(name) {
+		all = append(all, r.CachedAddr(target.String()))
+	}
+	return all
 }
