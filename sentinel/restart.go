@@ -11,7 +11,7 @@ import (
 // queryAfterRestart queries the replicas and then the master. With this order, a replica that has
 // discarded its data by the time it replies is already counted in the master's sync_partial_err. It
 // takes at most twice the timeout.
-func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []Replica) (s machine.RestartInfo) {
+func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []machine.Node) (s machine.RestartInfo) {
 	if len(replicas) == 0 {
 		return s
 	}
@@ -20,7 +20,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 	for i := range s.Replicas {
 		wg.Go(func() {
 			r, _ := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
-			if r.Announced = machine.AnnouncedName(replicas[i]); r.Loading {
+			if r.Announced = replicas[i].Name(); r.Loading {
 				r.Keys = -1
 			}
 			s.Replicas[i] = r

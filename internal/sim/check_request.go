@@ -166,9 +166,7 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	unrecognizable := !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable)).
 		or(knownAs("busy-master-passes-restart-check").when(p.view().RunID != to.RunID() && to.was(to.StartedAt(), func(c condition) bool { return c.busy })))
-	// A leader lists the old master as a replica only when its failover has ended.
-	unlisted := !r.Announced() || w.lackedReplicas(to.killedAt-probeTime) || w.lastFailover(func(f *failover) bool { return f.Old == r && f.endedAt > to.killedAt-probeTime }) != nil
-	w.report(v.or(knownAs("restart-check-ignores-unlisted-replica").when(unlisted)), "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
+	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }
 
 // hasStreamOfKilled reports whether n still has a replication id of the master's previous process.

@@ -12,7 +12,6 @@ var KnownFaults = []KnownFault{
 	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"request-promotes-unlinked-replica", 1, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
-	{"restart-check-ignores-unlisted-replica", 1, "TestRestartedMasterIsComparedWithOldMaster", "a restarted master is not compared with a replica that the Sentinels do not list"},
 	{"busy-master-passes-restart-check", 1, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 

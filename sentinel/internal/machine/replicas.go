@@ -118,9 +118,6 @@ func IsExcluded(r *Replica, l *config.Listener) bool {
 // which all replicas have briefly after a failover while the Sentinels reconnect to them.
 func IsDown(r Replica) bool { return nodeinfo.ParseFlags(r.Flags).Down }
 
-// AnnouncedName returns host:port as the replica announces itself.
-func AnnouncedName(r Replica) string { return r.announced }
-
 // Usable reports whether the replica has its master's data and receives its writes: it is connected
 // and not loading, the master has heard from it within MaxSilence, and it knows the master's
 // commands. Reads, acknowledgement and the status rely only on such replicas.

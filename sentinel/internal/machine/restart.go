@@ -16,8 +16,8 @@ import (
 // RestartBaseline is what a probe needs in order to detect and examine a restart.
 type RestartBaseline struct {
 	RunID    string // "" if a different run id would not indicate a restart
-	Replicas []Replica
-	Outdated bool // the master is not served while a replica has more data
+	Replicas []Node // also those that no Sentinel lists
+	Outdated bool   // the master is not served while a replica has more data
 }
 
 // RestartBaseline returns the baseline for a probe of addr.
@@ -26,11 +26,17 @@ func (m *Machine) restartBaseline(addr string) RestartBaseline {
 	if addr != m.addr || !last.isFromNode(addr, m.announcedMaster()) {
 		return RestartBaseline{}
 	}
-	replicas := m.currentReplicas()
-	if m.opts.RequestFailover { // the others could copy the master while a query of a dead machine times out
-		replicas = slices.DeleteFunc(replicas, func(r Replica) bool { return IsDown(r) && !slices.Contains(m.lineage.Accepted.Attached, r.announced) })
-	}
+	replicas := slices.DeleteFunc(slices.Clone(m.otherNodes), func(n Node) bool {
+		// The others could copy the master while a query of a dead machine times out.
+		skip := m.opts.RequestFailover && n.seemsDead() && !slices.Contains(m.lineage.Accepted.Attached, n.Name())
+		return skip || n.unresolved
+	})
 	return RestartBaseline{last.RunID, replicas, m.outdatedReason() != ""}
+}
+
+// seemsDead reports whether the node is down for the Sentinels or, if none lists it, for holdfast.
+func (n *Node) seemsDead() bool {
+	return n.isDown() || len(n.Listings) == 0 && n.probe.Status != StatusUnprobed && !n.isRunning()
 }
 
 // NeedsReplicas reports whether the replicas must be queried after a probe of the master.
@@ -146,7 +152,7 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 		case !m.opts.RequestFailover:
 		case r.isAhead(l.Accepted, p.History):
 			ahead = append(ahead, r.Addr)
-		case r.Keys < 0 && n != nil && len(n.Listings) > 0 && !n.isDown() && !online: // it is loading, or does not reply
+		case r.Keys < 0 && n != nil && (len(n.Listings) > 0 || n.follows(m.addr)) && !n.isDown() && !online: // it is loading, or does not reply
 			ahead = append(ahead, r.Addr+" (which cannot be checked yet)")
 		}
 	}
