@@ -75,13 +75,13 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: Too few replicas are linked to confirm writes"
+          summary: "{{ $labels.instance }}: Too few replicas can confirm writes"
       - alert: HoldfastAcknowledgeUnequal
         expr: holdfast_trouble{id="acknowledge-unequal"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: Replica priorities differ or are unknown, so a failover could lose confirmed writes"
+          summary: "{{ $labels.instance }}: Replica priorities differ, or a replica is hidden, so a failover could lose confirmed writes"
       - alert: HoldfastAnnouncesHoldfast
         expr: holdfast_trouble{id="announces-holdfast"} > 0
         for: 5m

@@ -105,8 +105,8 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 	return st
 }
 
-// waitForDiscovery waits up to timeout until every Sentinel has responded or failed and every
-// master is served.
+// waitForDiscovery waits up to timeout until every Sentinel is found and has responded or failed, and
+// every master is served.
 func waitForDiscovery(ctx context.Context, group *sentinel.Group, timeout time.Duration) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -128,7 +128,7 @@ func discoveryDone(s sentinel.Stats) bool {
 		}
 	}
 	for _, m := range s.Masters {
-		if !m.View.Serving() {
+		if !m.View.Serving() || (Snapshot{Now: time.Now(), Sentinel: s}).isCountIncomplete(m) {
 			return false
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/internal/replicalimit"
@@ -191,20 +190,6 @@ func (s Snapshot) isMasterUp(m sentinel.MasterStats) bool {
 	return m.View.Serving() || !m.Affirmed.IsZero() && s.keepsAbandoning(m)
 }
 
-// listedReplicas returns m.Replicas, which come from one Sentinel, and the replicas that are down
-// and that only other Sentinels still list.
-func (s Snapshot) listedReplicas(m sentinel.MasterStats) []sentinel.Replica {
-	replicas := slices.Clone(replicalimit.First(m.Replicas))
-	for _, report := range s.trustedReports(m) {
-		for _, r := range report.Replicas {
-			if len(replicas) < replicalimit.Examined && report.Address == m.View.Master && flagsOf(r).Down && r.Address != m.View.Master && !listsReplica(replicas, r.Address) {
-				replicas = append(replicas, r)
-			}
-		}
-	}
-	return replicas
-}
-
 // checkReplicas reports each replica that could not take over, and a master for which none could.
 func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	if m.View.Master == "" {
@@ -212,7 +197,7 @@ func (s Snapshot) checkReplicas(l *troubleList, m sentinel.MasterStats) {
 	}
 	settling := s.justFailedOver(m)
 	if !s.noSentinelAnswers(m) { // otherwise the list and its flags are out of date
-		replicas := s.listedReplicas(m)
+		replicas := replicalimit.First(m.Replicas)
 		for _, r := range replicas {
 			if !settling || flagsOf(r).Down || s.isUnreachable(r) { // a failover explains only a missing link
 				s.checkReplica(l, m, r)
@@ -263,13 +248,15 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 			reason = "answers with an error"
 		case masterUp && isReplacingData(r):
 			reason = ReplicaProblem(r)
+		case masterUp && r.LinkUp && r.Refused != "" && !slices.ContainsFunc(s.trustedReports(m), func(report masterReport) bool { return listsReplica(report.Replicas, r.Address) }):
+			reason += "; that is normal for 10 s after it has connected, or after SENTINEL RESET"
 		}
 		l.add("promotion-impossible", name, "", "master %s has %s, but none could take over from %s now (%s %s)", name, plural.Count(len(replicas), "replica"), m.View.Master, r.Address, reason)
 	}
 }
 
-// countLinkedReplicas returns the number of replicas linked to the master, and how many of them the
-// Sentinels do not list (replica-announced no).
+// countLinkedReplicas returns the number of replicas linked to the master, and how many of them are
+// not in m.Replicas, because they are hidden or are no servers.
 func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 	listed := 0
 	for _, r := range m.Replicas {
@@ -279,71 +266,6 @@ func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 	}
 	total = max(listed, m.AttachedReplicas)
 	return total, total - listed
-}
-
-// checkAcknowledge reports listeners that have too few replicas to acknowledge writes, now or after
-// a failover. It also reports when a failover could promote a replica that has not acknowledged a
-// write.
-func (s Snapshot) checkAcknowledge(l *troubleList, m sentinel.MasterStats) {
-	name, prioritiesDiffer := m.View.Name, false
-	linked, unlisted := countLinkedReplicas(m)
-	promotable := map[int]bool{} // their priorities
-	for _, r := range m.Replicas {
-		prioritiesDiffer = prioritiesDiffer || r.Priority != m.Replicas[0].Priority
-		if r.Priority != 0 {
-			promotable[r.Priority] = true
-		}
-		if r.LinkUp && !r.Usable() {
-			linked--
-		}
-	}
-	for _, listener := range s.Proxy.Listeners {
-		n, refuses := int(listener.Acknowledge), listener.AcknowledgeWithout == config.Refuse
-		required, all := max(n, 1), listener.Acknowledge == config.AckAll // "all" requires at least one
-		consequence := "writes succeed without confirmation"
-		if refuses {
-			consequence = "writes are refused"
-		}
-		switch {
-		case listener.Master != name || listener.Acknowledge == config.AckMaster:
-		case linked < required:
-			remedy := "start the missing replicas"
-			if slices.ContainsFunc(m.Replicas, isReplacingData) {
-				remedy = "wait until the replicas have loaded their full copies, start any that are missing"
-			} else if slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Older }) {
-				remedy = "upgrade the replicas that are older than the master, which do not count"
-			}
-			l.add("acknowledge-short", name, listener.Address, "listener %s: %s must confirm each write (acknowledge), but master %s has %s, so %s; %s, or lower acknowledge",
-				listener.Address, plural.Count(required, "replica"), name, plural.Count(linked, "linked replica"), consequence, remedy).
-				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
-		case all && m.ReplicaSet != nil && m.ReplicaSet.Preferred != "":
-			l.add("acknowledge-short", name, listener.Address, "listener %s: replica %s of %s cannot confirm writes, but Sentinel would promote it first (acknowledge: all), so %s; repair or stop that replica, or give all replicas the same replica-priority",
-				listener.Address, m.ReplicaSet.Preferred, name, consequence).
-				withCommand("%s INFO replication", s.nodeCLI(m).at(m.ReplicaSet.Preferred))
-		case linked == required && refuses:
-			l.add("writes-stop", name, listener.Address, "listener %s would refuse all writes after a crash of master %s: %s must confirm each write (acknowledge), but %d would be left until the old master is back; add a replica, or set acknowledge_without: continue",
-				listener.Address, name, plural.Count(required, "replica"), linked-1)
-		case prioritiesDiffer && 0 < n && n < len(m.Replicas), all && len(promotable) > 1:
-			risk := "only " + strconv.Itoa(n) + " must confirm each write (acknowledge), so a failover may promote one that lacks confirmed writes"
-			if all {
-				risk = "acknowledge: all continues without one that is down, so a failover just after a preferred one has returned may lose confirmed writes"
-			}
-			trouble := l.add("acknowledge-unequal", name, listener.Address, "listener %s: the replicas of master %s have different priorities and %s; give all replicas the same replica-priority", listener.Address, name, risk)
-			var addrs []string
-			for _, r := range m.Replicas {
-				if r.Priority != 100 && !flagsOf(r).Down {
-					addrs = append(addrs, r.Address)
-				}
-			}
-			if s.isStable(m) { // priorities decide the result of a failover
-				s.suggestSetting(trouble, m, "replica-priority", "100", addrs...)
-			}
-		case unlisted > 0 && 0 < n && n < linked:
-			l.add("acknowledge-unequal", name, listener.Address, "listener %s: master %s has %s of unknown priority that the Sentinels do not list (replica-announced no), so a failover may promote a replica that lacks confirmed writes (acknowledge); "+
-				"set replica-announced yes and the same replica-priority on all replicas, and in their configuration files", listener.Address, name, plural.Count(unlisted, "replica")).
-				withCommand("%s INFO replication", s.nodeCLI(m).at(m.View.Master))
-		}
-	}
 }
 
 // maxLagBytes is the most replication lag that a replica can make up while clients are held.

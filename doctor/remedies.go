@@ -188,7 +188,7 @@ func (s Snapshot) resetObstacle(m sentinel.MasterStats) string {
 			return "do not reset a Sentinel until " + report.sentinelAddr + " has discovered the replicas and the other Sentinels"
 		}
 	}
-	for _, r := range s.listedReplicas(m) {
+	for _, r := range m.Replicas {
 		// Only a Sentinel that lists an old master, or one of its replicas, reconfigures it.
 		if (!r.LinkUp || flagsOf(r).Down) && r.Master != m.View.Master && currentAddress(m, r) == "" {
 			return "reset the Sentinels, one at a time, only if " + r.Address + " will never return, because they would no longer make it a replica of the current master"

@@ -242,6 +242,23 @@ func hostWithMostSentinels(reports []masterReport) (host string, count int) {
 	return host, count
 }
 
+// peerDiscoveryTime is how long a Sentinel may need to find the others after a reset. Each announces
+// itself every two seconds.
+const peerDiscoveryTime = 5 * time.Second
+
+func isDiscoveringPeers(now time.Time, r sentinel.Report) bool {
+	return !r.RoleSince.IsZero() && now.Sub(r.RoleSince) < peerDiscoveryTime
+}
+
+// isCountIncomplete reports whether holdfast may know too few Sentinels only because those that it
+// knows have just been reset.
+func (s Snapshot) isCountIncomplete(m sentinel.MasterStats) bool {
+	reports := s.masterReports(m.View.Name)
+	return len(reports) > 0 && !slices.ContainsFunc(reports, func(r masterReport) bool {
+		return !isDiscoveringPeers(s.Now, r.Report) || m.KnownSentinels >= 2*r.Quorum-1 // a quorum is normally a majority
+	})
+}
+
 // checkSentinelLinks reports Sentinels that respond to holdfast but cannot reach each other, and so
 // cannot vote.
 func (s Snapshot) checkSentinelLinks(l *troubleList, name string, needed int, reports []masterReport) {
@@ -250,7 +267,7 @@ func (s Snapshot) checkSentinelLinks(l *troubleList, name string, needed int, re
 	for _, r := range reports {
 		var unreachable []string
 		for _, other := range reports {
-			if other.sentinelAddr != r.sentinelAddr && (r.Alone || slices.Contains(r.Apart, other.sentinelID)) {
+			if other.sentinelAddr != r.sentinelAddr && !isDiscoveringPeers(s.Now, r.Report) && (r.Alone || slices.Contains(r.Apart, other.sentinelID)) {
 				unreachable = append(unreachable, other.sentinelAddr)
 			}
 		}

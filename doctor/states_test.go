@@ -155,6 +155,8 @@ func TestTroublesFitTheState(t *testing.T) {
 		"failover, one is under way": {[]change{masterDies, masterFlags(down, down, down+",failover_in_progress")}, "wait for its result", "FAILOVER"},
 		"failover, no Sentinel":      {[]change{masterDies, sentinelsDie(0, 1, 2)}, "[master-stuck]", "redis-cli"},
 
+		"alone after a reset":          {[]change{changeReport(0, func(r *sentinel.Report) { r.Alone = true }), mastersSince(recent, time.Hour, time.Hour)}, "no trouble", ""},
+		"alone for longer":             {[]change{changeReport(0, func(r *sentinel.Report) { r.Alone = true }), mastersSince(peerDiscoveryTime, time.Hour, time.Hour)}, "[sentinels-apart]", ""},
 		"quorum, Sentinel alone":       {[]change{changeReport(0, func(r *sentinel.Report) { r.Quorum, r.Alone = 3, true })}, "[quorum-differs]", "SENTINEL SET"},
 		"down-after":                   {[]change{holdShort(10)}, "-h s2 -p 1 SENTINEL SET m down-after-milliseconds 5000", ""},
 		"down-after would not help":    {[]change{holdShort(2)}, "[hold-short]", "SENTINEL SET"},

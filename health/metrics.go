@@ -283,7 +283,7 @@ func (out metricSink) master(m sentinel.MasterStats) {
 	out.counter("master_views_total", "Changes of the master's state, epoch or address.", m.Views, labels...)
 	out.gauge("master_silent", "1 if the master did not reply to the last role check.", boolToFloat(m.Silent), labels...)
 	if !m.Stale.List {
-		out.gauge("master_replicas", "Replicas of the master that the Sentinels know. Absent while no Sentinel reports them.", float64(len(m.Replicas)), labels...)
+		out.gauge("master_replicas", "Replicas of the master that the Sentinels list or are about to discover. Absent while no Sentinel reports them.", float64(len(m.Replicas)), labels...)
 	}
 	if !m.Stale.Attached {
 		out.gauge("master_attached_replicas", "Connected replicas that are not loading, as reported by the master. Absent while it does not report them.", float64(m.AttachedReplicas), labels...)

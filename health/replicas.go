@@ -37,7 +37,7 @@ func replicaClass(r sentinel.Replica) string {
 	return "good"
 }
 
-// formatReplicaCount formats the number of replicas that the Sentinels list.
+// formatReplicaCount formats the number of replicas, without hidden ones.
 func (m Master) formatReplicaCount() string {
 	if m.Stale.List {
 		return "unknown"
