@@ -384,14 +384,18 @@ func TestDrainAcceptsClientsWhileReplyIsUnconfirmed(t *testing.T) {
 
 // scriptReplica gives a scripted master a replica that acknowledges the offset in acked. The master
 // is at offset 100.
-func scriptReplica(n *redistest.ScriptedNode) (acked *atomic.Int64) {
+func scriptReplica(t *testing.T, n *redistest.ScriptedNode) (acked *atomic.Int64) {
+	node := redistest.NewScriptedNode(t)
+	node.Update(func(st *redistest.NodeState) { st.Role, st.Master = "slave", n.Addr() })
+	host, port, _ := strings.Cut(node.Addr(), ":")
 	acked = new(atomic.Int64)
 	acked.Store(1)
 	n.Handle("WAIT", redistest.Raw(integer(0)))
 	n.Handle("ROLE", func(c *redistest.Conn, args []string) {
-		replica := array(bulk("127.0.0.1"), bulk("1"), bulk(strconv.FormatInt(acked.Load(), 10)))
+		replica := array(bulk(host), bulk(port), bulk(strconv.FormatInt(acked.Load(), 10)))
 		redistest.Raw(array(bulk("master"), integer(100), array(replica)))(c, args)
 	})
+	n.Update(func(st *redistest.NodeState) { st.Offset, st.Replicas = 1, []string{node.Addr()} })
 	return acked
 }
 
@@ -399,11 +403,8 @@ func scriptReplica(n *redistest.ScriptedNode) (acked *atomic.Int64) {
 // one confirms writes, until ackedOnA is set to 100.
 func newScriptedAckEnv(t *testing.T, options ...func(*config.Config)) (env *testEnv, a, b *redistest.ScriptedNode, ackedOnA *atomic.Int64) {
 	env, a, b = newTwoNodeEnv(t, options...)
-	ackedOnA = scriptReplica(a)
-	scriptReplica(b).Store(100)
-	for _, n := range []*redistest.ScriptedNode{a, b} {
-		n.Update(func(st *redistest.NodeState) { st.Offset, st.Replicas = 1, []string{"127.0.0.1:1"} })
-	}
+	ackedOnA = scriptReplica(t, a)
+	scriptReplica(t, b).Store(100)
 	env.tracker.Recheck()
 	eventually(t, "the replica to be known", func() (known bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) {

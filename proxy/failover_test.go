@@ -30,7 +30,7 @@ func newTwoNodeEnv(t *testing.T, overrides ...func(*config.Config)) (env *testEn
 // receivedCommands lists the client commands that n has received. It leaves out holdfast's internal
 // commands.
 func receivedCommands(n *redistest.ScriptedNode) (list []string) {
-	internal := []string{"RESET", "HELLO", "INFO", "COMMAND", "ROLE", "CLIENT SETINFO", "CLIENT SETNAME HOLDFAST", "CONFIG GET PROTO-MAX-BULK-LEN", "PING"}
+	internal := []string{"RESET", "HELLO", "INFO", "COMMAND", "ROLE", "CLIENT SETINFO", "CLIENT SETNAME HOLDFAST", "CONFIG GET PROTO-MAX-BULK-LEN", "CONFIG GET REPLICA-", "PING"}
 	for _, cmd := range n.Commands() {
 		line := strings.Join(cmd.Args, " ")
 		if line != "CLIENT SETNAME " && !slices.ContainsFunc(internal, func(o string) bool { return strings.HasPrefix(strings.ToUpper(line), o) }) {

@@ -1,5 +1,5 @@
-// Package sentinel determines which node is master, by polling the Sentinels and verifying the
-// role of the node that they report.
+// Package sentinel determines which node is master and which replicas are usable, by polling the
+// Sentinels and probing the nodes.
 //
 // A master is "served" while its View is Serving, so that commands are forwarded to it. A
 // "configuration" is a master address with its epoch, as a Sentinel reports it. A "probe" queries
@@ -17,7 +17,8 @@
 //     the promotion. Whatever role it reports after the failover, it is not served until it has
 //     been a replica and is named master again, or until a majority reports it.
 //   - Losing the Sentinels does not stop service, unless the master has also lost its replicas.
-//   - Only the state machine makes decisions. It has no sockets, clock or goroutines.
+//   - Only the state machine, internal/machine, decides who is master and which replicas are usable.
+//     It has no sockets, clock or goroutines.
 //
 // The states of a View and their transitions:
 //
@@ -36,23 +37,39 @@
 // Fenced and Doubt end when their cause is gone or another master is accepted. If a recent probe
 // has verified the master, the state goes directly to Serving.
 //
-// # Reading order
+// # From a Sentinel's event to a View
 //
-//	view.go              the API that other packages use
-//	machine.go           inputs and outputs of the state machine
-//	state.go             how the state is derived
-//	consensus.go         which configuration is accepted
-//	members.go           which Sentinels have a vote
-//	fence.go             failovers in progress
-//	probe_result.go      what nodes report about themselves
+// Files are in this directory, or in internal/machine if they begin with "machine/".
 //
-// These files add sockets and goroutines around the state machine:
+//  1. A watcher receives +elected-leader (subscription.go), and sends it to the master's Tracker. Its
+//     polls (watcher.go) arrive the same way, as reports. Both contain addresses from internal/resolve.
+//  2. Tracker.run (tracker.go) passes each input to Machine.Step (machine/step.go).
+//  3. handleEvent (machine/machine.go) raises a fence (machine/fence.go), if that Sentinel belongs to
+//     the group (machine/members.go). updateState (machine/state.go) derives a Fenced View.
+//  4. Step returns a snapshot with that View, a request for polls, and jobs (machine/jobs.go). The
+//     Tracker publishes the View, and runs the jobs (jobs.go), such as probes of the selected replica.
+//  5. A report names the new master, and evaluateConfigs (machine/consensus.go) accepts it. A probe
+//     shows role:master, checkLineage (machine/lineage.go) compares its data with the old master's,
+//     and updateState derives a Serving View.
+//
+// # From a probe to a usable replica
+//
+//  1. A job probes the master (probe.go). Package nodeinfo parses its INFO, and the names of the
+//     replicas in it are resolved.
+//  2. After each input, updateNodes (machine/nodes.go) merges that list and those of all Sentinels into
+//     the table of nodes, by address. Each node in it is probed too (machine/nodes_probe.go).
+//  3. summarize (machine/nodes_summary.go) combines the three sources of a row into a Replica, with its
+//     lag (machine/lag.go). View.Replicas returns these; Replica.Usable and Replica.Fit judge them for
+//     reads, the status and doctor.
+//  4. updateReplicaSet derives from the same rows which replicas confirm a write
+//     (machine/usable_history.go), and which absent ones "all" waits for (machine/usable_absent.go).
+//     ReplicaSet.Confirm (machine/usable.go) applies that to the master's reply to ROLE.
+//
+// # Around the Tracker
 //
 //	group.go             starts everything
 //	registry.go          the list of Sentinels
-//	watcher.go           polls one Sentinel; subscription.go receives its events
-//	shared_address.go    chooses among the Sentinels at one address; search.go looks for others there
-//	tracker.go           runs the state machine and publishes the Views
-//	switchover.go        a planned failover
-//	request.go           asks for a failover after a crash; request_checks.go decides when
+//	replica_selector.go  chooses one of View.Replicas for listeners with role: replica
+//	switchover.go        a planned failover; switchover_checks.go reads the table
+//	request.go           asks for a failover after a crash; machine/request_checks.go decides when
 package sentinel

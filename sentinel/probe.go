@@ -76,7 +76,8 @@ func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 		if role == "" && info.Role == "" {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
-		if role == "master" && info.Role == "" && !strings.HasPrefix(fmt.Sprint(err), "BUSY") {
+		result.Greeting, result.Busy = c.Greeting, err != nil && strings.HasPrefix(err.Error(), "BUSY")
+		if role == "master" && info.Role == "" && !result.Busy {
 			reply, _ := c.Do("ROLE")
 			if master, ok := nodeinfo.ReadMasterRole(reply); ok {
 				info.Links, result.LinksFromRole = slices.Collect(master.Links()), true
@@ -84,7 +85,6 @@ func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 		}
 		info.Version = cmp.Or(info.Version, c.Greeting.Version())
 		result.SetInfo(role, info)
-		result.Greeting, result.Busy = c.Greeting, err != nil && strings.HasPrefix(err.Error(), "BUSY")
 		return nil
 	})
 }

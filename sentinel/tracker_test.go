@@ -2,9 +2,11 @@ package sentinel
 
 import (
 	"context"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,6 +50,7 @@ func newTestTracker(t *testing.T) *testTracker {
 	}
 	opts := machine.Options{Release: config.Confirmed, FenceTimeout: 5 * time.Second, PollInterval: time.Second, Timeout: time.Second}
 	tr.Tracker = newTracker("mymaster", opts, probe, nil, func() { tr.polls.Add(1) }, zerolog.Nop())
+	tr.prober.nodes.Dial = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED }
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { tr.run(ctx) })

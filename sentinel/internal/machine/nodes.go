@@ -32,6 +32,7 @@ type Node struct {
 	probe    *Probe // the latest; never nil
 	reply    *Probe // the latest that showed a role; never nil
 	settings Settings
+	isServer bool // it has shown a role or asked for a login, which a migration tool does not
 
 	Public     bool      // it is one of View.Replicas: neither hidden, nor known only from the past
 	unresolved bool      // Address is a name that holdfast cannot dial
@@ -81,7 +82,7 @@ func (m *Machine) updateNodes() {
 	m.mergeListings(sources)
 	m.mergeLinks()
 	m.sentinelsHideNodes = slices.ContainsFunc(sources, func(r Report) bool { return r.NumReplicas > len(r.Replicas) })
-	m.otherNodes = make([]Node, 0, len(m.nodes))
+	others := make([]Node, 0, len(m.nodes))
 	for _, addr := range slices.Sorted(maps.Keys(m.nodes)) {
 		n := m.nodes[addr]
 		if len(n.Listings) > 0 || n.isLinked() || n.follows(m.addr) {
@@ -91,10 +92,11 @@ func (m *Machine) updateNodes() {
 		if unseen := m.now.Sub(n.seenAt); unseen > nodeRetention || unseen > 0 && len(m.nodes) > 2*replicalimit.Listed || n.unresolved && !n.isLinked() {
 			delete(m.nodes, addr)
 		} else if addr != m.addr {
-			n.Replica, n.Public = m.summarize(n), m.isPublic(n)
-			m.otherNodes = append(m.otherNodes, *n)
+			n.Replica, n.Public = m.summarize(n), m.isPublic(n, sources)
+			others = append(others, *n)
 		}
 	}
+	m.otherNodes = others
 }
 
 // listingSources returns the reports that list the replicas of the accepted master: those of the
@@ -183,7 +185,8 @@ func (m *Machine) nodeOfLink(c connectedReplica) *Node {
 		}
 	}
 	if len(c.addrs) > 0 {
-		return m.node(c.addrs[0])
+		n := m.node(c.addrs[0])
+		return cmp.Or(m.listedAlias(n), n)
 	}
 	for _, n := range m.otherNodes {
 		if n.linkName == c.Name && !n.unresolved {
@@ -193,6 +196,16 @@ func (m *Machine) nodeOfLink(c connectedReplica) *Node {
 	n := m.node(c.Name)
 	n.unresolved = n.Announced == ""
 	return n
+}
+
+// listedAlias returns the row under which the Sentinels list the process of an unlisted row, or nil.
+func (m *Machine) listedAlias(n *Node) *Node {
+	for i := range m.otherNodes {
+		if other := m.nodes[m.otherNodes[i].Address]; other != nil && len(other.Listings) > 0 && other.probe.RunID != "" && other.probe.RunID == n.reply.RunID {
+			return other
+		}
+	}
+	return nil
 }
 
 // Name returns host:port as the node announces itself to its master.

@@ -84,6 +84,7 @@ func (n *Node) recordProbe(p Probe) {
 	if hasRole && (p.Role != "" || p.Status != n.reply.Status || p.Version != n.reply.Version) {
 		n.reply = &p
 	}
+	n.isServer = n.isServer || hasRole || p.Status == StatusAuthRequired
 	if p.HasPriority {
 		n.settings.Priority, n.settings.HasPriority = p.Priority, true
 	}

@@ -17,10 +17,13 @@ func (m *Machine) currentReplicas() (all []Replica) {
 }
 
 // isPublic reports whether the Sentinels list a node, or will at their next INFO from the master.
-func (m *Machine) isPublic(n *Node) bool {
+// They learn all replicas from one INFO, so after a reset their lists are either empty or complete.
+func (m *Machine) isPublic(n *Node, sources []Report) bool {
 	switch {
 	case len(n.Listings) > 0:
 		return true
+	case slices.ContainsFunc(sources, func(r Report) bool { return len(r.Replicas) > 0 }):
+		return false
 	case n.reply.Role != "":
 		return n.reply.Status == StatusReplica && !n.reply.Hidden && (n.isLinked() || n.follows(m.addr))
 	}

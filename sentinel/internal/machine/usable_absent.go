@@ -39,7 +39,7 @@ func (m *Machine) requireAbsentReplicas(set *ReplicaSet, t Tally) {
 	absences, anyPresent := make(map[string]absence), bestPriority < math.MaxInt
 	for i := range m.otherNodes {
 		n := &m.otherNodes[i]
-		if m.isPresent(n) || presentRunIDs[n.RunID] || n.Announced == "" && n.reply == unprobed { // a second address, or no server
+		if m.isPresent(n) || presentRunIDs[n.RunID] || n.Announced == "" && !n.isServer { // a second address, or no server
 			continue
 		}
 		a, known := h.absences[n.Address]

@@ -71,7 +71,7 @@ func (n *Node) canTakeOver(t Tally) bool {
 	case n.isDown() && len(t.Reachable) >= t.Majority(): // a minority may be cut off itself
 		return false
 	}
-	return n.listing.hasInfo() || n.reply != unprobed
+	return n.listing.hasInfo() || n.isServer
 }
 
 // classifyReplicas counts the usable replicas and makes them required. It returns how many of them
@@ -94,7 +94,7 @@ func (m *Machine) classifyReplicas(set *ReplicaSet, t Tally) (acking int) {
 		switch {
 		case !m.hasMasterInfo() && n.isDown():
 			set.silent = append(set.silent, ReplicaAck{name, anyOffset})
-		case m.hasMasterInfo() && n.Usable() && (counts || checking && !n.listing.hasInfo() && n.reply == unprobed):
+		case m.hasMasterInfo() && n.Usable() && (counts || checking && !n.listing.hasInfo() && !n.isServer):
 			set.Usable++
 		}
 		if m.isPresent(n) {
