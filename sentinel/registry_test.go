@@ -106,14 +106,17 @@ func TestMinorityOfSentinelsCannotMakeTheOthersForgotten(t *testing.T) {
 	f.awaitSentinelCounts(3, 2)
 }
 
+// After the resets, only the Sentinels of another group have a peer.
 func TestResetSentinelsStayMembers(t *testing.T) {
 	suite.Slow(t)
 	c := redistest.New(t, redistest.Options{Sentinels: 3})
-	conf, fo := defaultConfig(c.SentinelAddrs())
+	foreign := newMockCluster(t, 2).sentinels[0]
+	conf, fo := defaultConfig(append(c.SentinelAddrs(), foreign.Addr()))
 	conf.Timeout, fo.RequireQuorum = config.Duration(testTimeout), true
 	f := startGroup(t, conf, fo, config.Login{}, nil)
 	f.awaitServing(c.Nodes[0].Addr)
-	f.awaitSubscribed(3)
+	f.awaitSubscribed(5)
+	f.awaitSentinelCounts(3, 2)
 	view := f.tracker.View()
 	for range 3 {
 		for _, s := range c.Sentinels {
