@@ -43,9 +43,9 @@ type ackTracker struct {
 	requestView   *sentinel.View // whose master the request in flight asks; nil if there is none
 	checksRights  bool           // that request is only for the rights, and waits for no replica
 	waitFor       int            // the count for the next WAIT
-	control       *controlConn   // nil if not connected
+	control       controlConn    // carries the requests
+	result        ackResult      // of the request in flight
 	lastRequestAt instant        // when the last request was started
-	retry         backoff        // after a failed request
 	lastReplyAt   instant        // when the master last replied to a request, even with an error
 
 	view     *sentinel.View // the most recent serving View, if there has been one
@@ -91,7 +91,7 @@ func (acks *ackTracker) startRequest(now instant) bool {
 		interval = refusedPollInterval
 	}
 	switch {
-	case acks.requestInFlight() || acks.retry.isActive(now):
+	case acks.requestInFlight() || acks.control.retry.isActive(now):
 		return false
 	case len(acks.sessions) > 0:
 		acks.requestView = acks.sessions[0].out.unconfirmed.writes[0].view
@@ -122,9 +122,9 @@ func (l *loop) onAckResult(acks *ackTracker, result *ackResult, err error) {
 	set := current.ReplicaSet()
 	switch {
 	case current.MayHaveReplaced(v, time.Now()) || otherMaster(acks.view, v):
-		acks.retry.delay(l.now, ackRetryDelay)
+		acks.control.retry.delay(l.now, ackRetryDelay)
 	case err != nil:
-		acks.retry.delay(l.now, ackRetryDelay)
+		acks.control.retry.delay(l.now, ackRetryDelay)
 		l.recordRights(acks, err)
 		l.recordSupply(acks, set, acks.replicas.last, acks.rights.refusal != "" || set.Lacks(acks.listener.cfg.Acknowledge))
 	case acks.checksRights: // the replicas had no time to answer
@@ -147,7 +147,7 @@ func (l *loop) onAckResult(acks *ackTracker, result *ackResult, err error) {
 // never be confirmed, so the request in flight is cancelled.
 func (l *loop) applyViewToAcks(backend *backend) {
 	for _, acks := range backend.ackTrackers {
-		acks.retry = backoff{}
+		acks.control.retry = backoff{}
 		if !backend.view.Serving() {
 			continue
 		}
@@ -155,8 +155,8 @@ func (l *loop) applyViewToAcks(backend *backend) {
 			l.cancelAckRequest(acks)
 			acks.Progress, acks.replicas, acks.rights, acks.waitFor = replication.Progress{}, replicaSupply{}, ackRights{}, 0
 		}
-		if cc := acks.control; acks.requestInFlight() && cc != nil && cc.upstream == nil && sameMaster(cc.view, backend.view) {
-			l.closeControlConn(acks) // its handshake may be waiting for a probe that confirms the previous View
+		if cc := &acks.control; acks.requestInFlight() && cc.isDialing() && sameMaster(cc.view, backend.view) {
+			l.closeAckConn(acks) // its handshake may be waiting for a probe that confirms the previous View
 			l.sendAckRequest(acks)
 		}
 		acks.view = backend.view
@@ -166,6 +166,6 @@ func (l *loop) applyViewToAcks(backend *backend) {
 
 // cancelAckRequest abandons the request in flight, if any, and closes the control connection.
 func (l *loop) cancelAckRequest(acks *ackTracker) {
-	l.closeControlConn(acks)
+	l.closeAckConn(acks)
 	acks.requestView = nil
 }

@@ -169,7 +169,7 @@ func TestUnreplicatedWritesAreForgottenAfterFailover(t *testing.T) {
 func TestAckRequestDoesNotDelayDrain(t *testing.T) {
 	env, a, _, _ := newEnvWithHungAckRequest(t)
 	a.SetSilent(true)
-	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.onControlConnError(l.backends[0].ackTrackers[0], errControlConnBroken) })
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.backends[0].ackTrackers[0].onError(l, errControlConnLost) })
 	eventually(t, "a new dial to start", func() bool { return env.activeDials() == 1 })
 	env.waitForDrain(env.startDrain())
 }

@@ -32,7 +32,7 @@ type dialRequest struct {
 	spec         connect.Spec       // enqueueDial completes it
 	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
 	stateVersion uint32             // version of the session state that the steps replay
-	seq          uint32             // the session's wait.dialSeq; the request is stale once that changes
+	seq          uint32             // the dialSeq of the session or control connection; the request is stale once that changes
 }
 
 // servesAnyClient reports whether the requested upstream is not specific to one client.
@@ -135,10 +135,8 @@ func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 	switch req.role {
 	case roleReplica:
 		l.onReplicaDialed(req, c, err)
-	case roleOffsetQuery:
-		l.onOffsetConnDialed(req, c, err)
 	case roleControl:
-		l.onControlConnDialed(req.control, c, err)
+		l.onControlConnDialed(req, c, err)
 	case roleShared, roleAuthProbe:
 		l.onSharedDialed(req, c, err)
 	case roleExclusive:

@@ -206,7 +206,7 @@ func (l *loop) reserveFD(req dialRequest) bool {
 	p.fds.dialing.Add(1)
 	var fits bool
 	switch s := req.session; {
-	case req.control != nil, req.pool != nil && !slices.ContainsFunc(req.pool.upstreams, (*upstream).usable), s != nil && !s.listener.shared:
+	case req.control != nil && req.control.essential, req.pool != nil && !slices.ContainsFunc(req.pool.upstreams, (*upstream).usable), s != nil && !s.listener.shared:
 		fits = p.fds.numOpen() <= b.total
 	case s == nil || !longLivedPins[s.pin.reason] || s.state.ReceivesPushes() || req.priority != nil:
 		fits = p.fds.numCommitted() <= b.shortLived

@@ -106,14 +106,16 @@ func newLoop(p *Proxy) (*loop, error) {
 			usersWithoutTable: map[string]bool{}, pinWritesUsers: map[string]bool{}, lastEntryDenied: map[string]instant{}, priority: &priorityReconnect{}}
 		backend.recordMaster(backend.view, 0)
 		backend.applyViewToReplicas()
-		backend.offsetQuery.request(0)
+		backend.offsetQuery = offsetQuery{backend: backend, control: controlConn{owner: &backend.offsetQuery}, requested: true}
 		l.backends = append(l.backends, backend)
 	}
 	for _, lis := range p.listeners {
 		l.traffic = append(l.traffic, &trafficCounters{})
 		if lis.cfg.Acknowledge != config.AckMaster || lis.cfg.MaxUnreplicated > 0 {
 			backend := l.backends[lis.master.index]
-			backend.ackTrackers = append(backend.ackTrackers, &ackTracker{listener: lis, backend: backend, view: backend.view})
+			acks := &ackTracker{listener: lis, backend: backend, view: backend.view}
+			acks.control = controlConn{owner: acks, essential: true}
+			backend.ackTrackers = append(backend.ackTrackers, acks)
 		}
 	}
 	l.timer = time.AfterFunc(time.Hour, l.signal)

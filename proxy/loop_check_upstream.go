@@ -18,14 +18,11 @@ func (l *loop) checkUpstream(fd int, u *upstream) error {
 		return errors.New("queues: the upstream's flags disagree with the watch list or the flush queue")
 	case u.role == roleReplica:
 		return l.checkReplicaConn(u)
-	case u.role == roleOffsetQuery:
-		if u.backend.offsetQuery.upstream != u || u.view != u.backend.view && u.backend.view.Serving() {
-			return errors.New("descriptors: a connection for offset queries is unused or belongs to an old View")
-		}
-		return nil
+	case u.control == &u.backend.offsetQuery.control && u.view != u.backend.view && u.backend.view.Serving():
+		return errors.New("descriptors: a connection for offset queries belongs to an old View")
 	case u.role == roleControl:
-		if u.control.upstream != u || u.control.tracker.control != u.control {
-			return errors.New("descriptors: a control connection is open, but its ack tracker does not use it")
+		if u.control.upstream != u {
+			return errors.New("descriptors: a control connection is open, but its owner does not use it")
 		}
 		return nil
 	}
@@ -137,10 +134,10 @@ func (l *loop) checkAckTracker(acks *ackTracker) error {
 			return errors.New("acknowledgement: a listed session has no unconfirmed replies")
 		}
 	}
-	switch cc := acks.control; {
-	case acks.requestInFlight() && cc == nil:
+	switch cc := &acks.control; {
+	case acks.requestInFlight() && cc.view == nil:
 		return errors.New("acknowledgement: a request is in flight without a control connection")
-	case cc != nil && (cc.upstream == nil && l.activeDials == 0 || cc.upstream != nil && !l.ownsUpstream(cc.upstream)):
+	case cc.isDialing() && l.activeDials == 0, cc.upstream != nil && !l.ownsUpstream(cc.upstream):
 		return errors.New("acknowledgement: the control connection is neither open nor being dialed")
 	}
 	return nil

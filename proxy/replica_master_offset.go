@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"maps"
-	"os"
 	"time"
 
 	"holdfast/node"
@@ -17,14 +16,12 @@ import (
 // master's KeyTable. Each loop has one per master. One query covers everything that the master has
 // answered before, so their number does not grow with the traffic.
 type offsetQuery struct {
-	upstream *upstream // nil if not connected
-	dialing  bool
-	retry    backoff
+	backend *backend
+	control controlConn
 
 	requested bool
 	interval  time.Duration     // the requested query is sent this long after the previous one
 	epoch     replication.Epoch // of the query in flight; 0 if there is none
-	sentAt    instant
 
 	// If the master refuses holdfast's own login, or INFO for it, a client's login is used.
 	needsLogin bool
@@ -45,8 +42,6 @@ const refusedUserRetryInterval = 5 * time.Second
 // cmdOffsetQuery queries a node's replication ID and offset.
 var cmdOffsetQuery = command.Encode("INFO", "replication")
 
-var errOffsetConnLost = errors.New("the connection was lost")
-
 // request asks for a query, at the latest interval after the previous one.
 func (q *offsetQuery) request(interval time.Duration) {
 	if !q.requested || interval < q.interval {
@@ -55,13 +50,15 @@ func (q *offsetQuery) request(interval time.Duration) {
 }
 
 // isAvailable reports whether a requested query will be sent without a delay.
-func (q *offsetQuery) isAvailable(now instant) bool { return !q.needsLogin && !q.retry.isActive(now) }
+func (q *offsetQuery) isAvailable(now instant) bool {
+	return !q.needsLogin && !q.control.retry.isActive(now)
+}
 
 // wantsOffset reports whether a query is requested and can be sent sooner or later. A fenced master
 // is still queried on the existing connection, so that replicas can answer for its last writes.
 func (backend *backend) wantsOffset() bool {
 	q := &backend.offsetQuery
-	return q.requested && !q.needsLogin && backend.master.keys != nil && (backend.view.Serving() || q.upstream != nil)
+	return q.requested && !q.needsLogin && backend.master.keys != nil && (backend.view.Serving() || q.control.upstream != nil)
 }
 
 // offerLogin lets the query use the login of a client that may read from replicas, if it needs one.
@@ -81,61 +78,40 @@ func (l *loop) sendOffsetQueries() {
 	for _, backend := range l.backends {
 		q := &backend.offsetQuery
 		switch {
-		case !backend.wantsOffset() || q.epoch != 0 || q.dialing || q.retry.isActive(l.now) || l.now.Sub(q.sentAt) < q.interval:
+		case !backend.wantsOffset() || q.epoch != 0 || q.control.isDialing() || q.control.retry.isActive(l.now) || l.now.Sub(q.control.sentAt) < q.interval:
 		case l.draining && l.numSessions == 0:
-		case q.upstream == nil:
-			req := dialRequest{role: roleOffsetQuery, backend: backend, view: backend.view, ctx: backend.ctx,
-				spec: connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: backend.master.redisLogin}}}
-			if q.dialing = true; q.clientSpec != nil {
-				req.spec = *q.clientSpec
+		case q.control.upstream == nil:
+			spec := connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: backend.master.redisLogin}}
+			if q.clientSpec != nil {
+				spec = *q.clientSpec
 			}
-			l.enqueueDial(req)
+			l.dialControlConn(backend.ctx, &q.control, backend, backend.view, spec)
 		default:
-			q.requested, q.epoch, q.sentAt = false, backend.master.keys.BeginQuery(), l.now
-			if _, ok := l.submit(q.upstream, cmdOffsetQuery); !ok || q.upstream.writeBlocked {
-				l.closeOffsetConn(backend)
-			}
+			q.requested, q.epoch = false, backend.master.keys.BeginQuery()
+			l.sendControlRequest(&q.control, cmdOffsetQuery)
 		}
 	}
 }
 
-// onOffsetConnDialed handles the result of dialing the master.
-func (l *loop) onOffsetConnDialed(req dialRequest, c *connect.Conn, err error) {
-	backend := req.backend
-	q := &backend.offsetQuery
-	if q.dialing = false; req.view != backend.view {
-		return
-	}
-	if err == nil {
-		q.upstream, err = l.addUpstream(roleOffsetQuery, backend, req.view, c)
-	}
-	var replayErr *connect.ReplayError
-	switch {
-	case node.Refused(err) || errors.As(err, &replayErr):
-		l.onOffsetRefused(backend, err.Error())
-	case err != nil:
-		l.onOffsetQueryError(backend, err)
-	}
-}
+// onConnected leaves the query to sendOffsetQueries, so that it covers the whole round.
+func (q *offsetQuery) onConnected(*loop) {}
 
-// handleMasterOffset is handleReply for the reply to a query.
-func (l *loop) handleMasterOffset(u *upstream, in *replyBuffer) bool {
-	backend := u.backend
-	q := &backend.offsetQuery
+func (q *offsetQuery) handleReply(l *loop, in *replyBuffer) bool {
+	backend := q.backend
 	info, ok := replication.ParseInfo(in.reply())
 	switch {
 	case q.epoch == 0 || in.end < len(in.data):
-		l.onOffsetQueryError(backend, errors.New(reasonStrayReply))
+		q.onError(l, errors.New(reasonStrayReply))
 	case !ok && isOffsetDenied(in.reply()):
 		l.onOffsetRefused(backend, firstLine(in.reply()))
 	case !ok || !info.IsMaster:
-		l.onOffsetQueryError(backend, errors.New("the node is busy or not a master"))
+		q.onError(l, errors.New("the node is busy or not a master"))
 	case backend.freshView() != backend.view: // another loop may already have written to a new master
 		q.epoch = 0
 		q.request(0)
 	default:
 		backend.master.keys.Publish(q.epoch, replication.Checkpoint{Position: info.Position, At: l.now.Time()})
-		backend.replID, q.epoch, q.retry = info.ID, 0, backoff{}
+		backend.replID, q.epoch, q.control.retry = info.ID, 0, backoff{}
 	}
 	return false
 }
@@ -155,22 +131,26 @@ func (l *loop) onOffsetRefused(backend *backend, reason string) {
 	q.needsLogin, q.clientSpec = true, nil
 }
 
-func (l *loop) onOffsetQueryError(backend *backend, err error) {
+func (q *offsetQuery) onError(l *loop, err error) {
+	backend := q.backend
+	var replayErr *connect.ReplayError
+	if node.Refused(err) || errors.As(err, &replayErr) {
+		l.onOffsetRefused(backend, err.Error())
+		return
+	}
 	l.log.Debug().Str("master", backend.master.name).Str("reason", node.StripAddrs(err).Error()).Msg("cannot query the master's replication offset")
 	l.closeOffsetConn(backend)
-	backend.offsetQuery.retry.fail(l.now)
+	q.control.retry.fail(l.now)
 }
 
 // closeOffsetConn closes the connection, if there is one. A query in flight is requested again.
 func (l *loop) closeOffsetConn(backend *backend) {
 	q := &backend.offsetQuery
-	if q.upstream != nil {
-		l.closeUpstream(q.upstream)
-	}
+	l.closeControlConn(&q.control)
 	if q.epoch != 0 {
 		q.request(0)
 	}
-	q.upstream, q.epoch = nil, 0
+	q.epoch = 0
 }
 
 // applyViewToOffsetQuery starts over under a serving View. The query at the start lets replicas
@@ -179,15 +159,15 @@ func (l *loop) applyViewToOffsetQuery(backend *backend) {
 	q := &backend.offsetQuery
 	if backend.view.Serving() {
 		l.closeOffsetConn(backend)
-		q.requested, q.retry = true, backoff{}
+		q.requested, q.control.retry = true, backoff{}
 	}
 	q.interval = 0
 }
 
 // expireOffsetQuery times out the query. It runs on every tick.
 func (l *loop) expireOffsetQuery(backend *backend) {
-	if q := &backend.offsetQuery; q.epoch != 0 && l.now.Sub(q.sentAt) > l.proxy.nodeTimeout {
-		l.onOffsetQueryError(backend, os.ErrDeadlineExceeded)
+	if q := &backend.offsetQuery; q.epoch != 0 {
+		l.expireControlRequest(&q.control, l.proxy.nodeTimeout)
 	}
 }
 

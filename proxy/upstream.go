@@ -76,13 +76,12 @@ type upstream struct {
 type upstreamRole uint8
 
 const (
-	roleExclusive   upstreamRole = iota // carries the commands of one session
-	roleShared                          // carries the commands of many sessions
-	roleAuthProbe                       // carries cmdAuthProbe
-	roleSpare                           // unused
-	roleReplica                         // carries batches of reads to a replica
-	roleControl                         // carries ack requests
-	roleOffsetQuery                     // carries the queries for the master's replication offset
+	roleExclusive upstreamRole = iota // carries the commands of one session
+	roleShared                        // carries the commands of many sessions
+	roleAuthProbe                     // carries cmdAuthProbe
+	roleSpare                         // unused
+	roleReplica                       // carries batches of reads to a replica
+	roleControl                       // carries holdfast's own requests; see controlConn
 )
 
 // upstreamState is how close an upstream is to being closed. It only advances, possibly skipping

@@ -177,9 +177,7 @@ func (l *loop) handleReply(u *upstream, in *replyBuffer) bool {
 	case roleReplica:
 		return l.handleReplicaReply(u.replica, in)
 	case roleControl:
-		return l.handleAckReply(u.control, in)
-	case roleOffsetQuery:
-		return l.handleMasterOffset(u, in)
+		return u.control.owner.handleReply(l, in)
 	case roleAuthProbe:
 		return l.handleAuthProbeReply(u, in)
 	}

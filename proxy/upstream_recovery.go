@@ -22,9 +22,7 @@ func (l *loop) onUpstreamLost(u *upstream, reason string) {
 	case roleAuthProbe:
 		l.abortAuthProbe(u.backend)
 	case roleControl:
-		l.onControlConnError(u.control.tracker, errControlConnBroken)
-	case roleOffsetQuery:
-		l.onOffsetQueryError(u.backend, errOffsetConnLost)
+		u.control.owner.onError(l, errControlConnLost)
 	case roleReplica:
 		l.onReplicaLost(u.replica, reason)
 	default:

@@ -32,7 +32,7 @@ func (backend *backend) freshView() *sentinel.View {
 // and ack requests and offset queries must still cover the writes from before a fence. ok is false if nothing more can
 // be written.
 func (l *loop) submit(u *upstream, b []byte) (n int, ok bool) {
-	if u.role != roleReplica && u.role != roleControl && u.role != roleOffsetQuery && u.backend.freshView() != u.view {
+	if u.role != roleReplica && u.role != roleControl && u.backend.freshView() != u.view {
 		u.setState(upstreamSuspended) // onView will follow
 		return 0, false
 	}
