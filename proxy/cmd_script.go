@@ -151,7 +151,7 @@ func (s *session) observeScriptError(e *inflight.Entry, reply []byte) {
 func (p *Proxy) watchScripts(ctx context.Context, m *master) {
 	connect.WatchScripts(ctx, connect.Spec{
 		Purpose: connect.Shared, Plan: connect.Plan{Login: cmp.Or(p.redisLogin, m.redisLogin)},
-		Nodes: p.nodes, Timeout: p.nodeTimeout, Role: m.role, Tracker: m.tracker, Server: &m.server,
+		Nodes: p.nodes, Timeout: p.nodeTimeout, Role: m.role, Tracker: m.tracker, Server: &m.server, Restarts: m.restarts,
 	})
 }
 

@@ -88,6 +88,7 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 func (l *loop) enqueueDial(req dialRequest) {
 	m, spec := req.backend.master, &req.spec
 	spec.Nodes, spec.Timeout, spec.View, spec.Role, spec.Tracker, spec.Server = l.proxy.nodes, l.proxy.nodeTimeout, req.view, m.role, m.tracker, &m.server
+	spec.Restarts = m.restarts
 	if req.session == nil {
 		l.sharedDials.push(req)
 	} else {

@@ -95,6 +95,7 @@ type master struct {
 	tracker    viewSource
 	role       config.Role // the role that the node must have
 	server     connect.Server
+	restarts   *connect.RestartCheck // nil unless role is master
 	cursors    cursorTable
 	keys       *replication.KeyTable // nil unless a listener needs it for reads from replicas
 	redisLogin config.Login          // of that listener, or else the tracker's
@@ -150,6 +151,9 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		m := byName[tracker.Name()]
 		if m == nil {
 			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, redisLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
+			if role == config.RoleMaster {
+				m.restarts = connect.NewRestartCheck(p.nodes, m.redisLogin, p.nodeTimeout, tracker, &m.server)
+			}
 			byName[m.name] = m
 			p.masters = append(p.masters, m)
 		}
@@ -210,6 +214,9 @@ func (p *Proxy) Run(ctx context.Context) {
 		helpers.Go(func() { p.watchViews(watchCtx, m) })
 		helpers.Go(func() { p.watchFailoverAlerts(watchCtx, m) })
 		helpers.Go(func() { p.watchScripts(watchCtx, m) })
+		if m.restarts != nil {
+			helpers.Go(func() { m.restarts.Run(watchCtx) })
+		}
 		if m.checksAccess() {
 			helpers.Go(func() { m.users.Run(watchCtx) })
 		}

@@ -23,7 +23,7 @@ func (l *loop) serverInfoSpec(s *session) connect.Spec {
 	m, v := s.backend.master, s.backend.view
 	return connect.Spec{
 		Purpose: connect.Shared, Plan: s.listener.newReplayPlan(s.state.Identity(), nil),
-		Nodes: l.proxy.nodes, Timeout: l.proxy.nodeTimeout, View: v, Role: m.role, Tracker: m.tracker, Server: &m.server,
+		Nodes: l.proxy.nodes, Timeout: l.proxy.nodeTimeout, View: v, Role: m.role, Tracker: m.tracker, Server: &m.server, Restarts: m.restarts,
 	}
 }
 

@@ -2,24 +2,31 @@ package sentinel
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"holdfast/config"
+	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
 
-// probeReply identifies the latest probe that the master replied to. It is immutable.
+// probeReply is the latest probe that the master replied to. It is immutable.
 type probeReply struct {
-	startedAt  time.Time
+	probe      machine.Probe
+	identified string // the address of the last master that has told its run id
 	superseded chan struct{}
 }
 
 // publishReply publishes a new probeReply if the master has replied to a newer probe.
 func (t *Tracker) publishReply(p machine.Probe) {
 	old := t.lastReply.Load()
-	if p.StartedAt.After(old.startedAt) && !p.RepliedAt().IsZero() {
-		t.lastReply.Store(&probeReply{p.StartedAt, make(chan struct{})})
+	if p.StartedAt.After(old.probe.StartedAt) && !p.RepliedAt().IsZero() {
+		reply := &probeReply{p, old.identified, make(chan struct{})}
+		if p.RunID != "" {
+			reply.identified = p.Addr
+		}
+		t.lastReply.Store(reply)
 		close(old.superseded)
 	}
 }
@@ -49,11 +56,37 @@ func (t *Tracker) pollSentinels(ctx context.Context) machine.Tally {
 // restartCheck implements View.Verify for the Views of a Tracker.
 type restartCheck struct{ t *Tracker }
 
+// errBusy is what a client gets in place of the reply of a busy master that cannot be verified.
+const errBusy = node.Refusal("BUSY Redis is busy running a script, and may have restarted. Send SCRIPT KILL to it directly.")
+
+var errSuperseded = errors.New("its state has changed")
+
 func (c restartCheck) Verify(ctx context.Context, v *View, limit time.Duration) error {
 	t := c.t
-	if t.opts.Lineage != config.LineageRequire && !t.opts.RequestFailover || v.RunID == "" {
+	setting := "failover.on_crash: request"
+	if t.opts.Lineage == config.LineageRequire {
+		setting = "failover.lineage: require"
+	} else if !t.opts.RequestFailover {
 		return nil
 	}
+	if v.RunID == "" && t.lastReply.Load().identified != v.Master { // there is nothing to compare with
+		return nil
+	}
+	p, err := t.awaitProbe(ctx, v, limit)
+	switch {
+	case err != nil:
+	case p.Busy:
+		return errBusy
+	case p.Status == machine.StatusRoleUnknown:
+		err = errors.New(p.Reason)
+	default: // another run id would have superseded v, and waiting does not help against missing rights
+		return nil
+	}
+	return fmt.Errorf("verify that the master has not restarted (%s): %w", setting, err)
+}
+
+// awaitProbe returns a new probe that the master has replied to, and that has left v current.
+func (t *Tracker) awaitProbe(ctx context.Context, v *View, limit time.Duration) (machine.Probe, error) {
 	since := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -63,17 +96,15 @@ func (c restartCheck) Verify(ctx context.Context, v *View, limit time.Duration) 
 	}
 	for {
 		reply := t.lastReply.Load()
-		if !reply.startedAt.Before(since) && t.View() == v {
-			return nil
+		if !reply.probe.StartedAt.Before(since) && t.View() == v {
+			return reply.probe, nil
 		}
 		select {
 		case <-reply.superseded:
+		case <-v.Superseded():
+			return machine.Probe{}, errSuperseded
 		case <-ctx.Done():
-			setting := "failover.on_crash: request"
-			if t.opts.Lineage == config.LineageRequire {
-				setting = "failover.lineage: require"
-			}
-			return fmt.Errorf("verify that the master has not restarted (%s): %w", setting, ctx.Err())
+			return machine.Probe{}, ctx.Err()
 		}
 	}
 }

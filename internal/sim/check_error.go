@@ -110,12 +110,6 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 	case "READONLY", "LOADING", "MASTERDOWN", "UNBLOCKED":
 		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).
 			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts)+c.brokenUpstreams(cmd.failingSince) > maxRefusals))
-	case "NOSCRIPT":
-		return knownAs("restarted-master-lacks-scripts").when(slices.ContainsFunc(w.commands, func(other *command) bool {
-			// After one such error, holdfast takes the script for flushed.
-			return other.restartUnnoticed && other.script == cmd.script && other.client.holdfast == c.holdfast &&
-				slices.ContainsFunc(other.attempts, func(a *attempt) bool { return strings.HasPrefix(a.refusal, "-NOSCRIPT") })
-		}))
 	}
 	return violation
 }

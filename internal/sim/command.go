@@ -77,7 +77,6 @@ type command struct {
 	answeredBy          *execution // whose reply the client got
 
 	beyondReplayBytes bool // its pipeline exceeded limits.replay_bytes when it was issued
-	restartUnnoticed  bool // last sent to a master that had restarted since its last probe
 }
 
 // transaction is a MULTI with its commands.

@@ -160,9 +160,6 @@ func (w *world) recordAttempt(p *process, cmd *command, a *attempt) {
 		w.net.Logf(p.name, "sends %s to %s from port %d", cmd.token(), n.Host.Name, a.LocalAddr().Port())
 	}
 	w.checkSend(p, cmd, n)
-	if v := p.view(); v.Serving() && v.Master == n.Addr() || cmd.client.replicaOnly() {
-		cmd.restartUnnoticed = v.Master == n.Addr() && v.RunID != n.RunID() && (v.RunID != "" || n.StartedAt() > p.changedAt)
-	}
 }
 
 func (cmd *command) addAttempt(a *attempt) {

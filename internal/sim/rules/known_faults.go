@@ -12,7 +12,6 @@ var KnownFaults = []KnownFault{
 	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"request-promotes-unlinked-replica", 1, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
-	{"busy-master-passes-restart-check", 1, "TestBusyMasterIsNotVerified", "a restarted master that answers -BUSY is taken for the earlier process"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
@@ -36,5 +35,4 @@ var KnownFaults = []KnownFault{
 	{"hold-limit-drops-replies", 2, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
 	{"paused-write-behind-refusal", 1, "TestPausedWriteBehindRefusedOneIsResent", "a paused write gets -UNCERTAIN in a failover if the master has refused an earlier command on its connection"},
 	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
-	{"restarted-master-lacks-scripts", 1, "TestUnseenRestartKeepsScripts", "a restarted master gets EVALSHA before its run id is checked"},
 }

@@ -1,10 +1,11 @@
 // Package connect opens connections to nodes for the event loops. [Open] dials, logs in, checks the
-// node's role and replays a client's state. It blocks, so each call needs its own goroutine. The
+// node's role and run id, and replays a client's state. It blocks, so each call needs its own goroutine. The
 // first connection under a View also fills in the [Server] that all loops share, and loads the
 // cached scripts into the node.
 package connect
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -42,6 +43,7 @@ type Spec struct {
 	Role     config.Role    // the role that the node must have, except for ReplicaReads
 	Tracker  Tracker
 	Server   *Server
+	Restarts *RestartCheck // nil unless Role is master
 	RESP3    bool
 	Plan     Plan
 	Fallback Plan // tried if the node refuses Plan; has no steps if there is no fallback
@@ -95,7 +97,7 @@ var (
 	ErrNodeFull = errors.New("the node has reached its maxclients limit")
 
 	errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps existing ones open; probably %w", ErrNodeFull)
-	errRestarted        = errors.New("the master was restarted")
+	errRestarted        = fmt.Errorf("the master was restarted (%w)", ErrTransient)
 )
 
 // Open opens a connection and does everything that must succeed before it may carry a client's
@@ -129,11 +131,15 @@ type handshake struct {
 	certificate *tls.Certificate // holdfast's client certificate, or nil
 	result      Conn
 
+	dialTime       time.Duration
+	restartRequest uint64 // see RestartCheck.request; 0 if there is none
+
 	query func() error // if set, it replaces everything after the login
 }
 
 // open dials the node, runs the handshake and duplicates the descriptor.
 func (h *handshake) open(ctx context.Context) error {
+	start := time.Now()
 	c, err := h.dial(ctx)
 	if errors.Is(err, syscall.ECONNRESET) && h.Purpose != Tunnel { // the node accepted and closed the connection before it was used
 		return h.classifySilentClose(h.Nodes.ExplainNoReply(err))
@@ -142,8 +148,8 @@ func (h *handshake) open(ctx context.Context) error {
 		return err
 	}
 	defer c.Close()
-	if err := h.View.Verify(ctx, h.Timeout+handshakeTimeout); err != nil {
-		return err
+	if h.dialTime = time.Since(start); h.Purpose != Control { // that reads the run id itself
+		h.beginRestartCheck()
 	}
 	c.SetDeadline(time.Now().Add(h.Timeout + handshakeTimeout)) // must precede the AfterFunc, which may override it
 	stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Now()) })
@@ -156,6 +162,8 @@ func (h *handshake) open(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+	} else if err := h.checkRestart(ctx); err != nil {
+		return err
 	}
 	if h.Purpose == Tunnel || h.result.LoginRequired {
 		if err := h.checkReplica(ctx, nil); err != nil {
@@ -201,7 +209,12 @@ func (h *handshake) run(ctx context.Context, c net.Conn) error {
 		return err
 	}
 	h.Conn, h.certificate = conn, clientCertificate(h.Nodes.TLS)
-	if err := h.login(); err != nil {
+	err = h.login()
+	var refused *ReplayError
+	if err == nil || errors.As(err, &refused) { // a restarted master may have lost the client's user
+		err = cmp.Or(h.checkRestart(ctx), err)
+	}
+	if err != nil {
 		return err
 	}
 	res := &h.result

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 	"holdfast/proxy/command"
 	"holdfast/resp"
@@ -123,20 +124,18 @@ func (h *handshake) checkReplica(ctx context.Context, conn *node.Conn) error {
 }
 
 // loginAndCheckRunID is the handshake of a control connection. It checks the run id because a
-// restarted server may have lost earlier writes. If holdfast's user is not allowed to read the run
-// id, the View is trusted.
+// restarted server may have lost earlier writes. Without a run id, it is checked like a client's
+// connection.
 func (h *handshake) loginAndCheckRunID() error {
 	if err := h.LoginAsHoldfast(h.Plan.Login); err != nil {
 		return err
 	}
-	info := map[string]string{}
-	reply, err := h.Do("INFO", "server")
-	if err == nil {
-		_ = reply.Info(info) // a missing run id does not count as a restart
-	} else if !node.Refused(err) {
+	switch info, err := nodeinfo.Query(h.Conn, "server"); {
+	case err != nil && !node.Refused(err):
 		return err
-	}
-	if id := info["run_id"]; id != "" && h.View.RunID != "" && id != h.View.RunID {
+	case info.RunID == "" || h.View.RunID == "":
+		h.beginRestartCheck()
+	case info.RunID != h.View.RunID:
 		return errRestarted
 	}
 	return nil

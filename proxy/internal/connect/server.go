@@ -42,6 +42,10 @@ type infoLoader struct {
 	deniedUsers map[string]bool // users that lack the permissions
 	attempt     chan struct{}   // closed when the current attempt finishes; nil if there is none
 
+	// These count the calls of assumeRestart: all, those before the last attempt, and those before the
+	// last successful one.
+	restarts, attempted, covered uint64
+
 	commands []byte // the node's reply to COMMAND
 	docs     []byte // its reply to the table's DocsRequest
 }
@@ -129,7 +133,7 @@ func (sl *infoLoader) begin(v *sentinel.View, user string) (done bool, attempt c
 	if sl.attempt != nil {
 		return false, sl.attempt
 	}
-	sl.attempt = make(chan struct{})
+	sl.attempt, sl.attempted = make(chan struct{}), sl.restarts
 	return false, nil
 }
 
@@ -145,7 +149,15 @@ func (sl *infoLoader) canLoadLocked(v *sentinel.View, user string) bool {
 		sameRunID := sl.view != nil && sl.done && sl.view.RunID == v.RunID && v.RunID != ""
 		sl.view, sl.done, sl.deniedUsers = v, sameRunID, map[string]bool{}
 	}
-	return v == sl.view && !sl.done && !sl.deniedUsers[user]
+	return v == sl.view && (!sl.done || sl.covered != sl.restarts) && !sl.deniedUsers[user]
+}
+
+// assumeRestart makes the next handshake load everything again, because the node may have restarted
+// without a new View.
+func (sl *infoLoader) assumeRestart() {
+	sl.mu.Lock()
+	defer sl.mu.Unlock()
+	sl.restarts++
 }
 
 // hasResponded reports whether the node has replied under this View.
@@ -164,7 +176,9 @@ func (sl *infoLoader) finish(user string, denied, replied bool) {
 	if denied {
 		sl.deniedUsers[user] = true
 	}
-	sl.done = sl.done || replied && !denied
+	if replied && !denied {
+		sl.done, sl.covered = true, sl.attempted
+	}
 }
 
 // fetchServerInfo queries the node and loads the scripts. denied reports whether the user lacks

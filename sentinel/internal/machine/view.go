@@ -108,8 +108,8 @@ func (v *View) Overtakes(w *View, now time.Time) bool { return v.MayHaveReplaced
 // Verify checks that a new connection to Master has reached the process that the View describes,
 // since a master can restart between two probes. With failover.lineage: require or
 // failover.on_crash: request, it waits up to limit for a new probe that leaves the View unchanged.
-// Otherwise it returns immediately. Concurrent calls share a probe. ctx should be cancelled when the
-// View is superseded.
+// Otherwise it returns immediately. Concurrent calls share a probe. It fails if the master is too busy
+// or too full to tell its run id, or once the View is superseded.
 //
 // The new connection cannot be used for the check: its user may not be allowed to run INFO, or it
 // may be a tunnel.
