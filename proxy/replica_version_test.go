@@ -33,6 +33,10 @@ func TestOlderReplicaServesNoReads(t *testing.T) {
 			env.doOnNode(newer, "REPLICAOF", "NO", "ONE")
 			follow(older, newer)
 			env.switchMaster(newer.Addr)
+			env.waitForServingView(newer.Addr)
+			if listener := env.cfg.Listeners[0]; listener.Role == config.RoleReplica && env.group.ReplicaSelector(listener).View().Master == older.Addr {
+				t.Error("the older replica still serves under the View of the newer master")
+			}
 			env.announceReplicas(newer, older)
 			if listener := env.cfg.Listeners[0]; listener.Role == config.RoleReplica {
 				eventually(t, "the replica to be refused", func() bool {

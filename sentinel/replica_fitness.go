@@ -41,11 +41,49 @@ func (s *ReplicaSelector) LastServing() *MasterStats { return nil }
 // data. After a flush it still reports its previous master_replid.
 const NoOffset = nodeinfo.NoOffset
 
+// checkVersion returns an error if a replica of this version is older than the master.
+func (t *Tracker) checkVersion(v node.Version) error {
+	if master := t.MasterVersion(); v.Lacks(master) {
+		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", v, master)
+	}
+	return nil
+}
+
+// recordVersion records the version of a replica that serves, or is about to.
+func (s *ReplicaSelector) recordVersion(addr string, version node.Version) {
+	s.publishMu.Lock()
+	defer s.publishMu.Unlock()
+	if current := s.View().Master; version.Known() {
+		s.versions = map[string]node.Version{current: s.versions[current]}
+		s.versions[addr] = version
+	}
+}
+
+// checkVersionLocked returns an error if v serves a replica that is older than the master.
+func (s *ReplicaSelector) checkVersionLocked(v *View) error {
+	if version := s.versions[v.Master]; version.Known() {
+		if err := s.tracker.checkVersion(version); err != nil {
+			return fmt.Errorf("%s %w", v.Master, err)
+		}
+	}
+	return nil
+}
+
+// dropIfOlder stops serving a replica that is older than the master. The tracker calls it before it
+// publishes a View, and so before the first write to a new master. run may be waiting for a probe then.
+func (s *ReplicaSelector) dropIfOlder() {
+	s.publishMu.Lock()
+	defer s.publishMu.Unlock()
+	if err := s.checkVersionLocked(s.View()); err != nil {
+		s.publishLocked(View{State: Doubt, Reason: err.Error()}, false, s.View().Replicas())
+	}
+}
+
 // checkDataset returns an error if a node with this data must not be read from.
 func (t *Tracker) checkDataset(d nodeinfo.Info) error {
-	switch master := t.MasterVersion(); {
-	case d.Version.Lacks(master):
-		return fmt.Errorf("runs %s and may skip writes of its master, which runs %s", d.Version, master)
+	switch err := t.checkVersion(d.Version); {
+	case err != nil:
+		return err
 	case d.Loading:
 		return errors.New("is loading its data set")
 	case d.Empty, d.HasStream && d.NeverReplicated && len(t.snapshot.Load().Streams.IDs) == 0:

@@ -33,7 +33,8 @@ func (s *ReplicaSelector) countGaps(ctx context.Context, p machine.Probe, master
 	}
 	last := s.position.Swap(&StreamPosition{p.Addr, p.History.ID, p.Offset, p.StartedAt})
 	if last != nil && !s.continues(ctx, last, p) || p.StartedAt.Sub(s.receivingAt) >= relinkTimeout {
-		s.gaps, s.receivingAt = s.gaps+1, p.StartedAt
+		s.gaps.Add(1)
+		s.receivingAt = p.StartedAt
 	}
 }
 

@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
 
@@ -30,6 +32,11 @@ type ReplicaSelector struct {
 	rejections chan doubtReport   // a new connection found the replica unfit
 	lastCheck  chan machine.Probe // last result of checkByProbe; empty while it probes, so it also acts as a lock
 
+	// The tracker's goroutine publishes too; see dropIfOlder.
+	publishMu sync.Mutex
+	versions  map[string]node.Version // of the serving replica and the next one; publishMu guards it
+	gaps      atomic.Uint64           // see View.Gaps
+
 	// Only run uses these fields.
 	avoidUntil  map[string]time.Time // replicas that failed a probe
 	probeErrors map[string]string    // the error of each such probe
@@ -38,7 +45,6 @@ type ReplicaSelector struct {
 	linkDown    bool                 // that probe found the link down
 	receivingAt time.Time            // when it last had a link, or no master to receive messages from
 	replicaOf   string               // the master of the replica in the current View
-	gaps        uint64               // see View.Gaps
 	inherited   string               // the predecessor's replica; "" once this process serves one
 
 	master, oldMaster string // the current master and the one before it
@@ -101,6 +107,7 @@ func newReplicaSelector(tracker *Tracker, l config.Listener, log zerolog.Logger)
 	first := View{Name: name, Reason: "no replica is known yet", Since: time.Now()}
 	machine.SetReplicas(&first, nil)
 	machine.PublishView(&s.current, first, nil)
+	tracker.selector.Store(s)
 	return s
 }
 
@@ -198,8 +205,11 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 		fitnessErr := s.checkFitness(r, p, master)
 		if fitnessErr == nil {
 			s.countGaps(ctx, p, master)
+			s.recordVersion(r.Address, p.Version)
+		} else if r.Address == s.inherited { // it keeps the predecessor's subscribers, and is not probed for a while
+			s.gaps.Add(1)
 		}
-		if routine && s.View() == v && v.Gaps == s.gaps && s.keepsView(v, p, fitnessErr == nil, master) {
+		if routine && s.View() == v && v.Gaps == s.gaps.Load() && s.keepsView(v, p, fitnessErr == nil, master) {
 			if fitnessErr == nil && v.Proven == (p.Status == machine.StatusReplica) {
 				s.verified.Store(&verification{v.Seq, p.StartedAt})
 			}
@@ -344,12 +354,22 @@ func (s *ReplicaSelector) bestReplica(all []Replica, masterServed, doubted bool,
 // as a difference: Sentinel then closes all connections to the replica, and the new View keeps that
 // from being mistaken for a CLIENT KILL of one client.
 func (s *ReplicaSelector) publish(v View, replicaOf string, replicas []Replica) {
+	s.publishMu.Lock()
+	defer s.publishMu.Unlock()
+	if err := s.checkVersionLocked(&v); err != nil { // the master has changed since the probe
+		v = View{State: Doubt, Reason: err.Error()}
+	}
+	s.publishLocked(v, v.Serving() && s.replicaOf != replicaOf, replicas)
+	s.replicaOf = replicaOf
+}
+
+func (s *ReplicaSelector) publishLocked(v View, hasNewMaster bool, replicas []Replica) {
 	old := s.View()
 	if old.Serving() && !v.Serving() { // it may be loading a full copy, and is not probed for a while
-		s.gaps++
+		s.gaps.Add(1)
 	}
-	v.Gaps = s.gaps
-	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && s.replicaOf == replicaOf &&
+	v.Gaps = s.gaps.Load()
+	if old.State == v.State && old.Master == v.Master && old.RunID == v.RunID && old.Proven == v.Proven && !hasNewMaster &&
 		old.NoReplicaLeft == v.NoReplicaLeft && old.Gaps == v.Gaps && (v.Serving() || old.Reason == v.Reason) {
 		return
 	}
@@ -357,7 +377,6 @@ func (s *ReplicaSelector) publish(v View, replicaOf string, replicas []Replica) 
 	if old.State == Doubt && v.State == Doubt {
 		v.Since = old.Since // only the reason has changed
 	}
-	s.replicaOf = replicaOf
 	machine.SetReplicas(&v, replicas)
 	machine.PublishView(&s.current, v, nil)
 	if v.Serving() && v.Master == old.Master && v.Gaps != old.Gaps {

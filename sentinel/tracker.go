@@ -28,6 +28,7 @@ type Tracker struct {
 	catchUpTimeouts  atomic.Uint64
 	skipCatchUpUntil atomic.Int64 // CatchUp does not wait before this time, in Unix nanoseconds
 
+	selector     atomic.Pointer[ReplicaSelector] // nil without a listener with role: replica
 	greeting     atomic.Pointer[Greeting]
 	prober       prober     // for switchovers; probe and demote use it too
 	switchoverMu sync.Mutex // locked during a switchover
@@ -200,6 +201,9 @@ func (t *Tracker) publish(s *machine.Snapshot) {
 	t.snapshot.Store(s) // first, so that the stats include the new View by the time it is published
 	if s.View.Serving() {
 		t.servingSnapshot.Store(&s.MasterStats)
+	}
+	if selector := t.selector.Load(); selector != nil {
+		selector.dropIfOlder()
 	}
 	if old, v := t.View(), s.View; v.Seq != old.Seq {
 		// Use the time of publication, not of the decision. On a busy host they can be milliseconds

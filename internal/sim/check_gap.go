@@ -282,30 +282,19 @@ func (c *client) wasCutOff(n *node, since time.Duration) bool {
 		n.was(since, func(c condition) bool { return c.silent || c.full })
 }
 
-const (
-	// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
-	gapNoticeTime = 600 * ms
-	// avoidTime is how long it does not probe a replica that it has found loading, or without the
-	// data of a restarted master.
-	avoidTime = time.Second
-)
+// gapNoticeTime is how long holdfast may take to probe a replica and close its subscribers.
+const gapNoticeTime = 600 * ms
 
 // expectCloseForGap checks that a subscriber of role: replica is closed once its replica can be probed.
 func (w *world) expectCloseForGap(g gap) {
 	w.count("gaps on replicas")
 	c, n, start := g.c, g.before.node, w.net.Now()
-	refused, late := w.hasOutdatedLogin(c.holdfast), false
+	refused := w.hasOutdatedLogin(c.holdfast)
 	w.poll(func() bool {
 		since := w.net.Now() - gapNoticeTime
 		switch {
 		case c.closeReason != "" || c.left || c.received[g.publish.token()] || !c.subscribedSince(g.publish.args[1], g.run.at):
 		case start > since || c.wasCutOff(n, since):
-			return false
-		case n.was(since-avoidTime, func(c condition) bool { return c.loading }), c.movedAt > 0 && c.process.startedAt > since-avoidTime && w.master().StartedAt() > max(0, c.process.startedAt-recoveryTime):
-			if !late {
-				late = true
-				w.knownFault("rejected-replica-keeps-subscribers", "subscription", "%v, and its replica is not checked", g)
-			}
 			return false
 		case refused || w.hasOutdatedLogin(c.holdfast):
 			w.exempt("replica-gap-without-login", g)

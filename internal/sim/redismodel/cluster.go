@@ -60,3 +60,6 @@ func (c *Cluster) AddNode(h *simnet.Host) *Node {
 
 // Node returns the node at addr, or nil.
 func (c *Cluster) Node(addr string) *Node { return c.nodes[addr] }
+
+// SetVersion gives one node another version than Options.Version, as in a rolling upgrade.
+func (n *Node) SetVersion(name string) { n.version = versions[name] }

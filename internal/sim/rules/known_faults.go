@@ -18,7 +18,6 @@ var KnownFaults = []KnownFault{
 	{"subscriber-kept-after-kill", 2, "TestKilledSubscriberIsClosedSoonAfterFailover", "with release: promoted, a subscriber whose connection breaks within 3 s of a failover, a start or a reload is subscribed again, and misses messages"},
 	{"refused-command-interrupts-subscription", 1, "TestSubscriberGetsMessagesWhileItsWriteWaits", "a subscriber whose command the new master refuses has no subscription until the next attempt"},
 	{"subscriber-reconnects-after-publishers", 2, "TestSubscriberGetsHeldMessageAfterSlowReconnect", "after a failover, a subscriber misses messages of its own holdfast if its new connection is slow or fails, in a reload, or if the publisher is subscribed or blocked too"},
-	{"rejected-replica-keeps-subscribers", 2, "TestFullSyncAfterReloadClosesSubscriber", "a replica that has failed a check is not checked for a second, and its subscribers get messages from after a full sync meanwhile"},
 	{"failover-drops-unread-messages", 1, "TestSlowSubscriberGetsMessagesFromBeforeFailover", "a failover drops the messages that holdfast has left in the socket of a subscriber that reads slowly, and the subscriber stays connected"},
 
 	// Errors, waits and closes.
