@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
 
@@ -95,12 +96,8 @@ func (p *poller) list() (users *Users, err error) {
 
 // predatesUsers tells a server before Redis 6 from one on which ACL is renamed.
 func (p *poller) predatesUsers() bool {
-	info := map[string]string{}
-	if reply, err := p.conn.Do("INFO", "server"); err != nil || reply.Info(info) != nil {
-		return false
-	}
-	version := node.ParseVersion(info)
-	return version.Known() && version.Major < 6
+	info, err := nodeinfo.Query(p.conn, "server")
+	return err == nil && info.Version.Known() && info.Version.Major < 6
 }
 
 func isRefusal(err error, prefixes ...string) bool {

@@ -108,7 +108,7 @@ func (h *handshake) checkReplica(ctx context.Context, conn *node.Conn) error {
 	}
 	var info map[string]string
 	if conn != nil {
-		replies, err := conn.Pipeline([]string{"INFO", "replication"}, []string{"INFO", "persistence"}, []string{"INFO", "server"})
+		replies, err := conn.Pipeline(nodeinfo.InfoCommands("replication", "persistence", "server")...)
 		if err != nil {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 	"holdfast/proxy/command"
 )
@@ -24,15 +25,11 @@ type Node struct {
 // Verify returns a Node if conn leads to the process with this run id. After a restart, the same
 // ids belong to other clients.
 func Verify(conn *node.Conn, runID string, table *command.Table) (*Node, error) {
-	reply, err := conn.Do("INFO", "server")
+	info, err := nodeinfo.Query(conn, "server")
 	if err != nil {
 		return nil, err
 	}
-	info := map[string]string{}
-	if err := reply.Info(info); err != nil {
-		return nil, err
-	}
-	if runID == "" || info["run_id"] != runID {
+	if runID == "" || info.RunID != runID {
 		return nil, errors.New("the node has restarted")
 	}
 	return &Node{conn, table}, nil
