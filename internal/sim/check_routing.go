@@ -43,6 +43,7 @@ func (w *world) checkSend(p *process, cmd *command, to *node) {
 	default:
 		w.report(w.judgeMaster(p, to), "routing", "%v is sent to %s, which is not the master or is being replaced", cmd, to.Host.Name)
 	}
+	w.checkRunID(p, cmd, to)
 	if cmd.writes() {
 		w.checkUnreplicated(p, cmd, to)
 	}
@@ -85,6 +86,15 @@ func (f *failover) judgeOldMaster(p *process, at time.Duration) verdict {
 	}
 	return exemptAs("unseen-failover").when(at <= f.noticeOf(p).outcome).
 		or(exemptAs("revoked-promotion").when(2*unaware > len(f.knownAt) && at >= f.promotion()+propagationTime))
+}
+
+// checkRunID checks that a restarted master gets no command under the View of its earlier process,
+// provided that it tells its run id.
+func (w *world) checkRunID(p *process, cmd *command, to *node) {
+	id, reached := p.view().RunID, to.Running() && cmd.attempts[len(cmd.attempts)-1].openedAt > to.StartedAt()
+	if reached && id != "" && id != to.RunID() && !p.loginRefused() && !to.was(to.StartedAt(), func(c condition) bool { return c.busy || c.full }) {
+		w.violate("routing", "%v is sent to %s, which has restarted since its last probe", cmd, to.Host.Name)
+	}
 }
 
 // judgeRefusedProbes judges that p has not learned what its probes of n would have shown.

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The Sentinel cannot reach the older replica, so nothing closes the connections to it.
+// A partition delays the probes of the older replica, and the close of the connections to it.
 func TestOlderReplicaGetsNoCommandAfterFailover(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		older, newer := s.second, s.nodes[2]
@@ -16,7 +16,7 @@ func TestOlderReplicaGetsNoCommandAfterFailover(t *testing.T) {
 		s.retry("a read from the older replica", func() bool { return c.do("GET k") == replyNull && len(reads()) > 0 })
 		s.fenceMaster()
 		c.doExpect("GET k", replyNull)
-		s.net.Partition(s.sentinels[0].Host, older.Host)
+		s.net.Partition(s.holdfasts[0].host, older.Host)
 		s.paused.Paused = false
 		s.awaitServing(newer)
 		before := len(reads())
