@@ -17,7 +17,7 @@
 //     the promotion. Whatever role it reports after the failover, it is not served until it has
 //     been a replica and is named master again, or until a majority reports it.
 //   - Losing the Sentinels does not stop service, unless the master has also lost its replicas.
-//   - Only the state machine, internal/machine, decides who is master and which replicas are usable.
+//   - Only the state machine, internal/machine, decides who is master and keeps the table of nodes.
 //     It has no sockets, clock or goroutines.
 //
 // The states of a View and their transitions:
@@ -69,7 +69,8 @@
 //
 //	group.go             starts everything
 //	registry.go          the list of Sentinels
-//	replica_selector.go  chooses one of View.Replicas for listeners with role: replica
+//	replica_selector.go  chooses one of View.Replicas for role: replica, even one without a link;
+//	                     replica_fitness.go checks its data, also for each new connection
 //	switchover.go        a planned failover; switchover_checks.go reads the table
 //	request.go           asks for a failover after a crash; machine/request_checks.go decides when
 package sentinel

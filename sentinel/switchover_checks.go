@@ -206,7 +206,7 @@ func countUndiscovered(st *machine.Snapshot, via string) int {
 	if i < 0 {
 		return math.MaxInt
 	}
-	missing := max(st.Sentinels.Quorum-1-len(st.Sentinels.Reachable[i].Peers), 0)
+	missing := max(st.Sentinels.Quorum-1-st.Sentinels.Reachable[i].NumListedPeers(), 0)
 	for _, n := range st.Nodes {
 		if _, listed := n.ListingOf(via); !listed && n.Public && n.LinkUp {
 			missing++

@@ -243,7 +243,8 @@ func (s *switchover) undoDemotion() error {
 		})
 		switch {
 		case err == nil:
-			return fmt.Errorf("no Sentinel announced a new master in time; %s is the master again", s.oldView.Master)
+			s.restoreSettings() // so that no client waits for the probes
+			return fmt.Errorf("no Sentinel announced a new master in time; %s is the master again%s", s.oldView.Master, s.describePromoted(ctx))
 		case errors.Is(err, errRestarted):
 			return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
 		case !sleep(ctx, retryInterval, nil):
@@ -251,4 +252,14 @@ func (s *switchover) undoDemotion() error {
 				"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.Version, "REPLICAOF"))
 		}
 	}
+}
+
+// describePromoted names the candidates that a failed failover has left as masters.
+func (s *switchover) describePromoted(ctx context.Context) (text string) {
+	for _, c := range s.candidates {
+		if s.p.probe(ctx, c.Addr).Status == machine.StatusMaster {
+			text += fmt.Sprintf("; %s was promoted, and needs %s by hand if SENTINEL RESET has made the Sentinels forget it", c.Addr, nameIn(s.master.Version, "REPLICAOF"))
+		}
+	}
+	return text
 }

@@ -39,6 +39,7 @@ func (m *Machine) restoreForgottenPeers(s *sentinelState, r *Report) {
 		gone := !m.isRecent(last) && (last.StartedAt.Before(f.forgottenAt) || last.StartedAt.Before(s.resetAt))
 		if !gone && m.now.Sub(f.agreedAt) < maxMinorityVeto { // they disagree during a failover
 			s.forgotten, r.Peers = append(s.forgotten, f), append(slices.Clip(r.Peers), peer)
+			r.numForgotten++
 		}
 	}
 }
@@ -53,5 +54,5 @@ func (m *Machine) latestReportOf(peer Member) (last Report) {
 	return last
 }
 
-// numListedPeers returns how many peers the Sentinel itself counts in an election.
-func (s *sentinelState) numListedPeers() int { return len(s.report.Peers) - len(s.forgotten) }
+// NumListedPeers returns how many peers the Sentinel itself counts in an election.
+func (r Report) NumListedPeers() int { return len(r.Peers) - r.numForgotten }

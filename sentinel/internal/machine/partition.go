@@ -166,7 +166,7 @@ func (m *Machine) silentMayElect(t Tally) bool {
 			listings, _ := m.countListings(s)
 			return listings < t.Responsive
 		}
-		return !s.report.UnknownMaster && 2*votes > 1+s.numListedPeers()
+		return !s.report.UnknownMaster && 2*votes > 1+s.report.NumListedPeers()
 	})
 }
 

@@ -35,6 +35,7 @@ type Report struct {
 	Replicas      []Replica
 	NumReplicas   int      // including those that it does not list
 	Peers         []Member // the other Sentinels that it knows
+	numForgotten  int      // how many of Peers the machine has added; see restoreForgottenPeers
 	NoPeers       bool     // it knows no other Sentinel
 	DownPeers     []string // ids of the peers that it cannot reach
 }
