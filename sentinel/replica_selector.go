@@ -211,18 +211,26 @@ func (s *ReplicaSelector) selectReplica(ctx context.Context, master *View, doubt
 		}
 		if routine && s.View() == v && v.Gaps == s.gaps.Load() && s.keepsView(v, p, fitnessErr == nil, master) {
 			if fitnessErr == nil && v.Proven == (p.Status == machine.StatusReplica) {
-				s.verified.Store(&verification{v.Seq, p.StartedAt})
+				s.markVerified(v, p)
 			}
 			return
 		}
 		if fitnessErr == nil {
 			s.publish(View{State: Serving, Master: r.Address, RunID: p.RunID, Proven: p.Status == machine.StatusReplica, Reason: p.Reason}, p.Master, all)
-			s.verified.Store(&verification{s.View().Seq, p.StartedAt})
+			s.markVerified(s.View(), p)
 			s.inherited = ""
 			delete(s.probeErrors, r.Address)
 			return
 		}
 		s.avoid(r.Address, fitnessErr.Error())
+	}
+}
+
+// markVerified records a successful probe of v's replica. A refused login or a script hides a restart
+// and a new master, which both close connections.
+func (s *ReplicaSelector) markVerified(v *View, p machine.Probe) {
+	if !p.LoginRefused && !p.Busy {
+		s.verified.Store(&verification{v.Seq, p.StartedAt})
 	}
 }
 

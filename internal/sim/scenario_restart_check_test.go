@@ -103,3 +103,17 @@ func TestNewClientReachesBusyMaster(t *testing.T) {
 		s.require(len(sent()) == 1, "the master got %q", sent())
 	})
 }
+
+// Without a login, holdfast cannot see that the replica has a new master.
+func TestRefusedProbeDoesNotVerifyReplica(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.setPassword(holdfastUser)
+		for range 2 { // the first close still changes the View
+			c := s.dialChecked(0, 0)
+			c.do(c.login, c.get)
+			s.second.KillClients()
+			s.net.Sleep(recoveryTime)
+			s.expectClosedFor("server", 0)
+		}
+	}, withLogins, withListener("role: replica"))
+}
