@@ -14,7 +14,6 @@ import (
 // probeReply is the latest probe that the master replied to. It is immutable.
 type probeReply struct {
 	probe      machine.Probe
-	identified string // the address of the last master that has told its run id
 	superseded chan struct{}
 }
 
@@ -22,11 +21,7 @@ type probeReply struct {
 func (t *Tracker) publishReply(p machine.Probe) {
 	old := t.lastReply.Load()
 	if p.StartedAt.After(old.probe.StartedAt) && !p.RepliedAt().IsZero() {
-		reply := &probeReply{p, old.identified, make(chan struct{})}
-		if p.RunID != "" {
-			reply.identified = p.Addr
-		}
-		t.lastReply.Store(reply)
+		t.lastReply.Store(&probeReply{p, make(chan struct{})})
 		close(old.superseded)
 	}
 }
@@ -69,7 +64,7 @@ func (c restartCheck) Verify(ctx context.Context, v *View, limit time.Duration) 
 	} else if !t.opts.RequestFailover {
 		return nil
 	}
-	if v.RunID == "" && t.lastReply.Load().identified != v.Master { // there is nothing to compare with
+	if v.RunID == "" && t.snapshot.Load().Lineage.Last.Address != v.Master { // there is nothing to compare with
 		return nil
 	}
 	p, err := t.awaitProbe(ctx, v, limit)

@@ -49,3 +49,19 @@ func newVerifyingTracker() *Tracker {
 	machine.PublishView(&t.current, View{State: Serving, Master: nodeA, RunID: "first"}, restartCheck{t})
 	return t
 }
+
+func TestBusyMasterIsNotVerifiedAfterReload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tracker := newVerifyingTracker()
+		var inherited Lineage
+		inherited.Last.Address, inherited.Last.RunID = nodeA, "first"
+		(&Group{trackers: map[string]*Tracker{"m": tracker}}).InheritLineages(map[string]Lineage{"m": inherited})
+		machine.PublishView(&tracker.current, View{State: Serving, Master: nodeA}, restartCheck{tracker})
+		time.AfterFunc(time.Second, func() {
+			tracker.publishReply(machine.Probe{Status: machine.StatusMaster, Busy: true, StartedAt: time.Now(), FinishedAt: time.Now()})
+		})
+		if err := tracker.View().Verify(t.Context(), time.Minute); !errors.Is(err, errBusy) {
+			t.Errorf("Verify() = %v, want %v", err, errBusy)
+		}
+	})
+}

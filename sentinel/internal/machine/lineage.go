@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -49,7 +50,8 @@ type dataSample struct {
 	Backlog    bool      `json:"Backlog"`
 	Offset     int64     `json:"Offset"`
 	Keys       int64     `json:"Keys"`
-	Attached   []string  `json:"Attached"` // its attached replicas, as they announce themselves
+	Attached   []string  `json:"Attached"`           // its attached replicas, as they announce themselves
+	Detached   []string  `json:"Detached,omitempty"` // addresses and announced names of the other nodes
 }
 
 func (s dataSample) history() nodeinfo.History {
@@ -111,6 +113,11 @@ func (m *Machine) checkLineage(p Probe) {
 	for _, r := range p.replicas {
 		if r.isAttached(maxAttachedLag) {
 			current.Attached = append(current.Attached, r.Name)
+		}
+	}
+	for _, n := range m.otherNodes {
+		if n.Address != p.Addr && !slices.Contains(current.Attached, n.Name()) {
+			current.Detached = append(current.Detached, slices.Compact([]string{n.Address, cmp.Or(n.Announced, n.Address)})...)
 		}
 	}
 	isRestartOf := func(s dataSample) bool {
@@ -189,6 +196,7 @@ func (m *Machine) unknownLineageReason(p Probe) string {
 	// Uptime is rounded up, from the difference of two times in whole seconds.
 	restarted := p.Uptime > 0 && p.FinishedAt.Add(2*time.Second-p.Uptime).After(last.Time)
 	switch {
+	case slices.Contains(last.Detached, p.Addr), slices.Contains(last.Detached, m.announcedMaster()): // it has missed writes
 	case restarted && (!p.History.UsesSnapshots || p.Loaded && !last.Backlog):
 		return "it has restarted from a file without a replication id"
 	case wasReplica && p.History.PrevID != "" && p.History.PrevOffset >= last.Offset: // offsets continue across promotions

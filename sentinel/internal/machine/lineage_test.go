@@ -62,3 +62,14 @@ func TestUnseenIDComesOnlyFromReplicaOfOldProcess(t *testing.T) {
 		}
 	}
 }
+
+func TestReplicaThatMissedWritesIsRefusedAfterItsRestart(t *testing.T) {
+	for link, refused := range map[string]bool{"link B": false, "": true} {
+		s := newScenario(t)
+		s.play("set nodes\nset lineage require\n0 watch s1\n0 A replies master " + link + "\n0 s1 reports A epoch 1 replicas B\n3000 wait")
+		s.m.checkLineage(Probe{Addr: nodeB, FinishedAt: s.now.Add(time.Minute), Info: nodeinfo.Info{History: nodeinfo.History{ID: "new"}, Keys: 10, Uptime: time.Second}})
+		if s.m.lineage.Refused != refused {
+			t.Errorf("the master listed %q: Refused = %v", link, !refused)
+		}
+	}
+}

@@ -52,7 +52,7 @@ func (m *Machine) requireAbsentReplicas(set *ReplicaSet, t Tally) {
 		}
 		a.detached = detached
 		a.notPromoted = a.notPromoted || m.view.Serving() && m.provesNoPromotion(n, a, t, n.isProbed(probes))
-		if a.detached && !a.notPromoted && m.view.Serving() && m.now.Sub(a.since) >= propagationTimeout {
+		if a.detached && !a.notPromoted && m.view.Serving() && n.reply.StartedAt.Sub(a.since) >= propagationTimeout {
 			m.queueLog(levelWarn, "detached "+n.Address, "the replica %s reports role:master, and not every Sentinel denies having promoted it; "+
 				"acknowledge: all confirms no write until they do, or the node is stopped or a replica again", n.Address)
 		}
