@@ -66,13 +66,18 @@ func (w *world) lackedReplicas(since time.Duration) bool {
 }
 
 // awaitDiscovery waits until the Sentinels know all nodes again. They never find a replica that a
-// failover has left behind meanwhile, so an operator points it to the master.
+// failover has left behind meanwhile, so an operator points it to the master. Nor do they find the
+// replicas of a master that has been demoted.
 func (w *world) awaitDiscovery() {
 	for range 10 {
 		if w.net.Await(15*time.Second, func() bool { return !w.lackedReplicas(w.net.Now()) }) {
 			return
 		}
 		m := w.master()
+		if m.Responsive() && !m.IsMaster() && !slices.ContainsFunc(w.nodes, (*node).IsMaster) {
+			w.net.Logf("fault", "an operator makes %s a master again", m.Host.Name)
+			m.ReplicaOf("")
+		}
 		for _, n := range w.nodes {
 			if n != m && n.Responsive() && n.MasterAddr() != m.Addr() && w.cluster.Current() == nil {
 				w.net.Logf("fault", "an operator makes %s a replica of %s", n.Host.Name, m.Host.Name)
