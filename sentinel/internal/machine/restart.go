@@ -115,7 +115,7 @@ func (m *Machine) checkRestart(p Probe) {
 	switch {
 	case p.Keys == 0 && old.Keys > 0 && !complete:
 		outcome = "EMPTY"
-	case related && lastCommon < old.Offset:
+	case related && lastCommon < old.Offset, wasOutdated && !related: // only an id shows that the data is back
 	case !related && old.isMostlyMissingFrom(p):
 		outcome = "with DIFFERENT data"
 	case !related && p.History.UsesSnapshots && old.Backlog && (p.Keys > 0 || old.Keys > 0):

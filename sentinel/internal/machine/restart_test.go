@@ -148,3 +148,17 @@ func TestReplicaOfRefusedMasterIsUnfit(t *testing.T) {
 		t.Errorf("streams = %x, want only that of the accepted master", m.streams.IDs)
 	}
 }
+
+// An append-only file gives the same outdated data another replication id.
+func TestOutdatedMasterStaysHeldAfterAnotherRestart(t *testing.T) {
+	m := New("mymaster", Options{RequestFailover: true}, time.Unix(1e9, 0))
+	m.addr = "a"
+	old := nodeinfo.Info{RunID: "1", Offset: 100, Keys: 10, History: nodeinfo.History{ID: "old"}}
+	m.checkLineage(Probe{Addr: "a", Info: old})
+	for _, h := range []nodeinfo.History{{ID: "2", PrevID: "old", PrevOffset: 50}, {ID: "3"}} {
+		m.checkLineage(Probe{Addr: "a", Info: nodeinfo.Info{RunID: h.ID, Keys: 8, History: h}, Restart: RestartInfo{Replicas: []Probe{{Addr: "r", Info: old}}}})
+		if m.lineageRefusal() == "" {
+			t.Errorf("process %s is served, although the replica has more data", h.ID)
+		}
+	}
+}
