@@ -89,6 +89,7 @@ func (p *Proxy) waitUntilResumed(ctx context.Context, m *master, v *sentinel.Vie
 		p.runOnAllLoops(func(*loop) {})
 	}
 	deadline := time.Now().Add(failoverReportTimeout)
+	defer p.runOnAllLoops(func(*loop) {}) // a loop counts a hold just after it has ended
 	return poll(ctx, time.Millisecond, func() bool {
 		return m.waiting.Load() == 0 || m.tracker.View() != v || time.Now().After(deadline)
 	}) && m.tracker.View() == v
