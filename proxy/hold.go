@@ -55,7 +55,7 @@ func (l *loop) readHeldInput(s *session) {
 	}
 	l.cancelHold(s)
 	l.readInput(s)
-	if reason, _ := l.blockedOn(s); s.stats.commands == accepted && (s.hasHeldCommand(reason) || s.isBehindInternal(reason)) {
+	if reason, _ := l.blockedOn(s); s.stats.commands == accepted && (s.hasHeldCommand(reason) || s.isBehindOthers(reason)) {
 		l.startHold(s, since)
 	} else if counts {
 		s.backend.counters.holdDurations.Add(l.now.Sub(since))

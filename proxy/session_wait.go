@@ -117,7 +117,7 @@ func (l *loop) isWindowFull(s *session) bool {
 // that only receive messages wait without a time limit.
 func (s *session) hasHeldCommand(reason waitReason) bool {
 	switch u := s.upstream; {
-	case s.isBehindInternal(reason):
+	case s.isBehindOthers(reason):
 		return s.isHolding() // this neither starts nor ends a hold
 	case !reason.holdsCommands() || s.midReply() || u != nil && s.listener.tunnel:
 		return false
@@ -127,8 +127,9 @@ func (s *session) hasHeldCommand(reason waitReason) bool {
 	return s.pending != nil && !s.pending.HasOnlyInternal() || s.in.hasMore()
 }
 
-// isBehindInternal reports whether the session's next command waits only for the replies to commands
-// of holdfast, such as the one that names a new upstream.
-func (s *session) isBehindInternal(reason waitReason) bool {
-	return reason == waitReplies && s.in.stalled && s.pending != nil && s.pending.HasOnlyInternal()
+// isBehindOthers reports whether the session's next command waits only for the replies to commands
+// of holdfast, such as the one that names a new upstream, or for room in a socket that others have filled.
+func (s *session) isBehindOthers(reason waitReason) bool {
+	return reason == waitReplies && s.in.stalled && s.pending != nil && s.pending.HasOnlyInternal() ||
+		reason == waitSocket && s.pending == nil && s.upstream.isShared()
 }

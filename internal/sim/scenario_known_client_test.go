@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -269,4 +270,19 @@ func TestPausedWriteBehindRefusedOneIsResent(t *testing.T) {
 		s.paused.Paused = false
 		c.do()
 	}, withMaxWait(10*time.Second))
+}
+
+// Another client's reads fill the shared socket between the wait for a master and that for its replicas.
+func TestFullSocketDoesNotRestartWait(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		reader, c := s.dialChecked(0, 0), s.dialChecked(0, 0)
+		reader.do(reader.get)
+		c.do(c.get)
+		s.fenceMaster()
+		reader.send(slices.Repeat([]func(){reader.echo}, 100)...)
+		c.send(c.set)
+		s.net.Sleep(1500 * ms)
+		s.finishFailover()
+		c.do()
+	}, withMaxWait(2*time.Second), withListener("max_unreplicated: 500ms"), withSmallBuffers, func(s *settings) { s.sentinel.ConvertAfter = 8 * time.Second })
 }
