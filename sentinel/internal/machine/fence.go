@@ -204,7 +204,7 @@ func (m *Machine) updateOvertaken(maybePartitioned bool) {
 		}
 	}
 	for _, f := range m.fences {
-		if !f.expired && !f.promotableAt.IsZero() && (since.IsZero() || f.promotableAt.Before(since)) {
+		if !f.expired && f.candidate != m.addr && !f.promotableAt.IsZero() && (since.IsZero() || f.promotableAt.Before(since)) {
 			since = f.promotableAt
 		}
 	}

@@ -432,3 +432,12 @@ const (
 	nodeA = "10.0.0.1:6379"
 	nodeB = "10.0.0.2:6379"
 )
+
+func TestSecondPromotionOfMasterReplacesNothing(t *testing.T) {
+	s := newScenario(t)
+	s.play("0 watch s1 s2 s3\n0 B replies master\n0 s1 s2 s3 reports B epoch 1 replicas A\n" +
+		"5000 s1 reports A epoch 0 failover-state wait_promotion selected B\n5000 s1 event +elected-leader\n5200 wait\n")
+	if v := s.m.view; v.State != Fenced || !v.Overtaken.IsZero() {
+		t.Errorf("View = %+v, want a fence under which the master's replies still count", v)
+	}
+}
