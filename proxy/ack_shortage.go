@@ -22,7 +22,7 @@ type replicaSupply struct {
 	lackingSince instant
 	setLacked    bool    // the ReplicaSet said so then
 	hadEnough    bool    // it has had enough at some time
-	recheckedAt  instant // when the tracker was last asked about a missing replica
+	recheckedAt  instant // when the tracker was last asked about a missing or new replica
 }
 
 // supplyState says whether a master has the replicas that a listener needs.
@@ -100,9 +100,11 @@ func (l *loop) recordSupply(acks *ackTracker, set *sentinel.ReplicaSet, c sentin
 	if lacking && !r.lacking {
 		r.lackingSince = l.now
 	}
+	// The tracker must know a replica in order to miss it, should it be promoted.
+	joined := acks.listener.cfg.Acknowledge == config.AckAll && c.Usable > max(r.last.Usable, set.Usable)
 	r.last, r.resultAt, r.lacking, r.setLacked = c, l.now, lacking, set.Lacks(acks.listener.cfg.Acknowledge)
 	r.hadEnough = r.hadEnough || !lacking && c.Usable > 0
-	if c.Missing != "" && c.Usable > 0 && l.now.Sub(r.lackingSince) < sentinel.MaxSilence && l.now.Sub(r.recheckedAt) >= ackRetryDelay {
+	if joined || c.Missing != "" && c.Usable > 0 && l.now.Sub(r.lackingSince) < sentinel.MaxSilence && l.now.Sub(r.recheckedAt) >= ackRetryDelay {
 		r.recheckedAt = l.now
 		acks.backend.master.tracker.Recheck()
 	}

@@ -10,6 +10,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
+	"holdfast/sentinel"
 )
 
 // withAcknowledge makes the first listener reply to a write only after the given number of replicas
@@ -422,5 +423,20 @@ func (env *testEnv) awaitUnconfirmedReply() {
 	eventually(env.t, "a reply to await acknowledgement", func() (unconfirmed bool) {
 		env.runOnLoop(env.proxy.loops[0], func(l *loop) { unconfirmed = len(l.backends[0].ackTrackers[0].sessions) > 0 })
 		return unconfirmed
+	})
+}
+
+// Until a probe has seen a replica, "all" would not miss it after its promotion.
+func TestNewReplicaInAckReplyIsProbedAtOnce(t *testing.T) {
+	env, _, _, _ := newScriptedAckEnv(t, withAcknowledge(config.AckAll, testTimeout))
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) {
+		acks := l.backends[0].ackTrackers[0]
+		for i, want := range []bool{true, false} {
+			acks.replicas.recheckedAt = 0
+			l.recordSupply(acks, env.tracker.View().ReplicaSet(), sentinel.Confirmation{Usable: 2, Required: 2}, false)
+			if got := acks.replicas.recheckedAt != 0; got != want {
+				t.Errorf("reply %d with a second replica: probe requested = %v", i+1, got)
+			}
+		}
 	})
 }
