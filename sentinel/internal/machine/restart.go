@@ -120,6 +120,8 @@ func (m *Machine) checkRestart(p Probe) {
 		outcome = "with DIFFERENT data"
 	case !related && p.History.UsesSnapshots && old.Backlog && (p.Keys > 0 || old.Keys > 0):
 		detail += ", from a snapshot that the old process did not write at shutdown"
+	case slices.ContainsFunc(p.Restart.Replicas, func(r Probe) bool { return r.continuesSnapshot(p.History) }):
+		detail += ", from a snapshot that is older than a replica"
 	case discarded:
 		detail += "; a replica was denied a partial resynchronization"
 		if loaded {
@@ -177,8 +179,8 @@ func (p Probe) isAhead(old dataSample, restarted nodeinfo.History) bool {
 	if old.ID == "" || p.History.ID == "" || p.History.ID == restarted.ID || p.Keys < 0 {
 		return false
 	}
-	if end, related := p.History.CommonOffset(nodeinfo.History{ID: restarted.PrevID}); restarted.PrevID != "" && related && min(end, p.Offset) > restarted.PrevOffset {
-		return true // it continues the master's snapshot, whichever process wrote that
+	if p.continuesSnapshot(restarted) {
+		return true
 	}
 	replicaEnd, hasOldData := p.History.CommonOffset(old.history())
 	masterEnd, loadedOldData := restarted.CommonOffset(old.history())
@@ -186,4 +188,14 @@ func (p Probe) isAhead(old dataSample, restarted nodeinfo.History) bool {
 		return hasOldData && p.Keys > 0
 	}
 	return hasOldData && min(replicaEnd, p.Offset) > masterEnd
+}
+
+// continuesSnapshot reports whether the replica has more of the stream than the snapshot that the
+// master has loaded, whichever process wrote that.
+func (p Probe) continuesSnapshot(restarted nodeinfo.History) bool {
+	if restarted.PrevID == "" || p.History.ID == "" || p.History.ID == restarted.ID {
+		return false
+	}
+	end, related := p.History.CommonOffset(nodeinfo.History{ID: restarted.PrevID})
+	return related && min(end, p.Offset) > restarted.PrevOffset
 }

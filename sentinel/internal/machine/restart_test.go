@@ -162,3 +162,18 @@ func TestOutdatedMasterStaysHeldAfterAnotherRestart(t *testing.T) {
 		}
 	}
 }
+
+// The previous process had no id in common with the snapshot, but a replica continues it.
+func TestSnapshotIsComparedWithReplicaOfUnseenProcess(t *testing.T) {
+	for offset, held := range map[int64]bool{50: false, 51: true} {
+		m := New("mymaster", Options{RequestFailover: true}, time.Unix(1e9, 0))
+		m.addr = "a"
+		m.checkLineage(Probe{Addr: "a", Info: nodeinfo.Info{RunID: "2", Keys: 10, History: nodeinfo.History{ID: "second"}}})
+		replica := Probe{Addr: "r", Info: nodeinfo.Info{Offset: offset, Keys: 10, History: nodeinfo.History{ID: "first"}}}
+		m.checkLineage(Probe{Addr: "a", Restart: RestartInfo{Replicas: []Probe{replica}},
+			Info: nodeinfo.Info{RunID: "3", Keys: 9, History: nodeinfo.History{ID: "third", PrevID: "first", PrevOffset: 50}}})
+		if got := m.lineageRefusal(); (got != "") != held {
+			t.Errorf("replica at offset %d: refusal %q", offset, got)
+		}
+	}
+}
