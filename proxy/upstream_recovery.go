@@ -216,10 +216,12 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 // or moves it to a new upstream. It is called on every tick until the outcome is known.
 func (l *loop) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
+	stats := tracker.LastServing()
+	unverifiable := stats != nil && stats.LoginRefused
 	switch {
 	case tracker.VerifiedSince(u.view, u.closedAt.Time()):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
-	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout:
+	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout && !unverifiable:
 		tracker.Doubt(u.view, reasonClosedByNode)
 		l.wake(s)
 	default: // the master has changed or is not responding

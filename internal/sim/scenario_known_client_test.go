@@ -286,3 +286,20 @@ func TestFullSocketDoesNotRestartWait(t *testing.T) {
 		c.do()
 	}, withMaxWait(2*time.Second), withListener("max_unreplicated: 500ms"), withSmallBuffers, func(s *settings) { s.sentinel.ConvertAfter = 8 * time.Second })
 }
+
+// No probe can tell a kill from a restart, so the client need not wait for one.
+func TestKilledConnectionIsReplacedAtOnceWhileLoginIsRefused(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.setPassword(holdfastUser)
+		s.first.KillClients()
+		s.net.Sleep(3 * time.Second)
+		c := s.dialChecked(0, 0)
+		c.do(c.login)
+		c.do(c.get)
+		s.first.KillClients()
+		s.net.Sleep(10 * ms)
+		start := s.net.Now()
+		c.do(c.get)
+		s.require(s.net.Now()-start < 500*ms, "the reply takes %v", s.net.Now()-start)
+	}, withLogins)
+}
