@@ -54,7 +54,9 @@ func (m *Machine) summarize(n *Node) Replica {
 		return r
 	}
 	attached := n.link.isAttached(maxAttachedLag)
-	r.LinkUp, r.Loading = attached && !n.link.loading, attached && n.link.loading
+	// A replica's link is up only once it has loaded its data.
+	loading := n.link.loading && !(n.probe.LinkUp && n.probe.StartedAt.After(n.link.unackedSince))
+	r.LinkUp, r.Loading = attached && !loading, attached && loading
 	r.Offset, r.Sync = max(r.Offset, n.link.Offset), n.link.State
 	m.setLag(&r, n.reply)
 	return r

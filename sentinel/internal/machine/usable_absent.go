@@ -61,7 +61,7 @@ func (m *Machine) requireAbsentReplicas(set *ReplicaSet, t Tally) {
 			set.required = append(set.required, n.Name())
 		case m.wouldPrefer(n, bestPriority, t):
 			set.required = append(set.required, n.Name())
-			if anyPresent {
+			if anyPresent && !n.Usable() { // otherwise only its first acknowledgement is missing
 				set.Preferred = n.Address
 			}
 			if anyPresent && a.leftOut {

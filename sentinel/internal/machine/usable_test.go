@@ -38,3 +38,27 @@ func TestConfirm(t *testing.T) {
 		}
 	}
 }
+
+func TestPendingFirstAckIsNoShortage(t *testing.T) {
+	s := newScenario(t)
+	s.play("set nodes\n0 watch s1\n0 A replies master link B link C\n0 B replies replica of A\n0 C replies replica of A priority 10\n" +
+		"0 s1 reports A epoch 1 quorum 1 replicas B C\n100 wait")
+	s.m.verified.replicas[1].Offset = 0
+	s.play("200 wait\n300 wait")
+	if set := s.last.ReplicaSet; set.Lacks(config.AckAll) || len(set.required) != 2 {
+		t.Errorf("set = %+v, want both replicas required, and no shortage", set)
+	}
+}
+
+// After repeated partial resynchronizations, the master's list looks as it does during a load.
+func TestReplicaKnowsBestWhetherItIsLoading(t *testing.T) {
+	for reply, loading := range map[string]bool{"replies replica of A": false, "replies replica": true, "hangs": true} {
+		s := newScenario(t)
+		s.play("set nodes\n0 watch s1\n0 A replies master link B\n0 B " + reply + "\n0 s1 reports A epoch 1 replicas B\n2100 wait")
+		link := &s.m.verified.replicas[0]
+		link.Offset, link.loading, link.unackedSince = 0, true, s.start
+		if s.play("2200 wait"); s.last.Replicas[0].Loading != loading {
+			t.Errorf("B %s: %+v", reply, s.last.Replicas[0])
+		}
+	}
+}
