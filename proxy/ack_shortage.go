@@ -100,7 +100,7 @@ func (l *loop) recordSupply(acks *ackTracker, set *sentinel.ReplicaSet, c sentin
 	if lacking && !r.lacking {
 		r.lackingSince = l.now
 	}
-	// The tracker must know a replica in order to miss it, should it be promoted.
+	// "all" waits for a promoted replica only if a probe has seen it connected.
 	joined := acks.listener.cfg.Acknowledge == config.AckAll && c.Usable > max(r.last.Usable, set.Usable)
 	r.last, r.resultAt, r.lacking, r.setLacked = c, l.now, lacking, set.Lacks(acks.listener.cfg.Acknowledge)
 	r.hadEnough = r.hadEnough || !lacking && c.Usable > 0

@@ -426,7 +426,7 @@ func (env *testEnv) awaitUnconfirmedReply() {
 	})
 }
 
-// Until a probe has seen a replica, "all" would not miss it after its promotion.
+// Until a probe has seen a replica, "all" would not wait for it after its promotion.
 func TestNewReplicaInAckReplyIsProbedAtOnce(t *testing.T) {
 	env, _, _, _ := newScriptedAckEnv(t, withAcknowledge(config.AckAll, testTimeout))
 	env.runOnLoop(env.proxy.loops[0], func(l *loop) {

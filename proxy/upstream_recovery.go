@@ -224,7 +224,7 @@ func (l *loop) closeOrReconnect(u *upstream) {
 	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout && !unverifiable:
 		tracker.Doubt(u.view, reasonClosedByNode)
 		l.wake(s)
-	default: // the master has changed or is not responding
+	default: // the master has changed, is not responding, or refuses the probes
 		s.wait.retry.fail(l.now)
 		if tracker.View() != u.view {
 			s.wait.retry.until = 0 // no backoff is needed under a new View

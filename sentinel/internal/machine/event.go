@@ -45,7 +45,7 @@ func ParseEvent(channel, payload string, resolve ResolveFunc) Event {
 	return e
 }
 
-// FailoverState returns the failover-state that a leader's event implies, spelled as in SENTINEL
+// failoverState returns the failover-state that a leader's event implies, spelled as in SENTINEL
 // MASTER. It returns "" for other events.
 func (e Event) failoverState() string {
 	switch e.Kind {

@@ -88,7 +88,7 @@ func (m *Machine) acceptLastSample() {
 	}
 }
 
-// AnnouncedMaster returns the current master's address as the Sentinels announce it, or "" if none
+// announcedMaster returns the current master's address as the Sentinels announce it, or "" if none
 // reports it.
 func (m *Machine) announcedMaster() string {
 	for _, via := range slices.Sorted(maps.Keys(m.sentinels)) {

@@ -103,6 +103,7 @@ type Machine struct {
 	logQueue []LogEntry
 }
 
+// New returns a Machine that knows no Sentinel and no master yet.
 func New(name string, opts Options, now time.Time) *Machine {
 	return &Machine{
 		name: name, opts: opts, createdAt: now, now: now,

@@ -43,6 +43,7 @@ func (g *peerGroup) compare(other *peerGroup) int {
 	return order
 }
 
+// TrueFirst is a comparison that sorts true before false.
 func TrueFirst(a, b bool) int {
 	switch {
 	case a == b:

@@ -2,7 +2,7 @@ package machine
 
 import "time"
 
-// OldMaster is a master that has been replaced.
+// oldMaster is a master that has been replaced.
 type oldMaster struct {
 	epoch         uint64 // epoch of the master that replaced it
 	seenAsReplica bool   // a Sentinel with that epoch or a newer one has seen it as a replica

@@ -94,7 +94,7 @@ type RestartWatch struct {
 	Baseline RestartBaseline
 }
 
-// RestartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
+// restartWatch returns the master to watch. Unlike failure, it applies during a failover too: the
 // selected replica can copy the master until it is promoted.
 func (m *Machine) restartWatch(t Tally) RestartWatch {
 	if !m.opts.RequestFailover || !m.outage.active && m.outdatedReason() == "" ||

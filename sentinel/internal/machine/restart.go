@@ -20,7 +20,7 @@ type RestartBaseline struct {
 	Outdated bool   // the master is not served while a replica has more data
 }
 
-// RestartBaseline returns the baseline for a probe of addr.
+// restartBaseline returns the baseline for a probe of addr.
 func (m *Machine) restartBaseline(addr string) RestartBaseline {
 	last := m.lineage.Last
 	if addr != m.addr || !last.isFromNode(addr, m.announcedMaster()) {

@@ -156,7 +156,7 @@ type Trouble struct {
 	Text  string
 }
 
-// DownAfter returns how long it takes until every Sentinel has noticed a dead master.
+// downAfter returns how long it takes until every Sentinel has noticed a dead master.
 func (m *Machine) downAfter() (longest time.Duration) {
 	for addr, s := range m.sentinels {
 		if !m.foreign[addr] {

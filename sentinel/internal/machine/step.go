@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// Input is something that has happened: one of the types below, or a report, event, Probe,
+// Input is something that has happened: one of the types below, or a Report, Event, Probe,
 // NodeProbe, DemotionResult or ManualFence. A predecessor's Lineage may be the first one.
 type Input interface{ isInput() }
 
 type (
-	// Tick is the passing of time. It is due at output.WakeAt, and harmless at any other time.
+	// Tick is the passing of time. It is due at Output.WakeAt, and harmless at any other time.
 	Tick struct{}
 	// Members replaces the list of watched Sentinels.
 	Members []Member
@@ -38,7 +38,7 @@ func (DemotionResult) isInput() {}
 func (ManualFence) isInput()    {}
 func (Lineage) isInput()        {}
 
-// Output is what the caller of step must publish and do.
+// Output is what the caller of Step must publish and do.
 type Output struct {
 	*Snapshot
 	Poll   bool // poll all Sentinels now
