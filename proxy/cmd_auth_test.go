@@ -250,3 +250,27 @@ func TestServerInfoIsLoadedWithClientLogin(t *testing.T) {
 		})
 	}
 }
+
+// No script is cached here: the script watcher would load the server info in the background.
+func TestServerInfoOfNewMasterIsLoadedWithClientLogin(t *testing.T) {
+	for _, login := range []string{"AUTH theirs", "HELLO 2 AUTH default theirs"} {
+		t.Run(login, func(t *testing.T) {
+			one := startRedisWithPassword(t, "theirs", "--proto-max-bulk-len", "1mb")
+			two := startRedisWithPassword(t, "theirs", "--proto-max-bulk-len", "2mb")
+			env := newTestEnv(t, one.Addr, func(cfg *config.Config) { cfg.Redis.Password = "theirs" })
+			expectLimit := func(want int64) {
+				t.Helper()
+				c := env.dial()
+				c.send(encodeCommand(login))
+				c.read()
+				c.doExpect(ok, "SET", "k", "v")
+				if got := env.proxy.ServerInfos()[masterName].MaxBulk; got != want {
+					t.Errorf("argument size limit = %d, want %d", got, want)
+				}
+			}
+			expectLimit(1 << 20)
+			env.switchMaster(two.Addr)
+			expectLimit(2 << 20)
+		})
+	}
+}
