@@ -73,7 +73,8 @@ func report(ctx context.Context, faults []simbuild.Fault, find finder, parallel 
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				line, missed = "FAIL: "+err.Error(), append(missed, fault.Name)
+				reason, _, _ := strings.Cut(err.Error(), "\n")
+				line, missed = "FAIL: "+err.Error(), append(missed, fault.Name+": "+reason)
 			}
 			fmt.Fprintf(out, "%-44s %s\n", fault.Name, line)
 		})
@@ -84,7 +85,7 @@ func report(ctx context.Context, faults []simbuild.Fault, find finder, parallel 
 	}
 	fmt.Fprintf(out, "%d of %d faults found in %v\n", len(faults)-len(missed), len(faults), time.Since(start).Round(time.Second))
 	if len(missed) > 0 {
-		return fmt.Errorf("not found: %s", strings.Join(missed, " "))
+		return fmt.Errorf("not found:\n%s", strings.Join(missed, "\n"))
 	}
 	return nil
 }

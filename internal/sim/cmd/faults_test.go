@@ -111,7 +111,7 @@ func TestOneMissedFaultFailsTheRun(t *testing.T) {
 	}
 	var out strings.Builder
 	err := report(t.Context(), []simbuild.Fault{{Name: "a"}, {Name: "b"}, {Name: "c"}}, find, 2, &out)
-	if fmt.Sprint(err) != "not found: b" || !strings.Contains(out.String(), "2 of 3 faults found") {
+	if fmt.Sprint(err) != "not found:\nb: does not compile" || !strings.Contains(out.String(), "2 of 3 faults found") {
 		t.Errorf("error %v after:\n%s", err, &out)
 	}
 }
