@@ -44,6 +44,9 @@ type Switchover struct {
 	// LateDemotion leaves the old master in its role until after the promotion. The other nodes
 	// then usually need a full copy of the data set.
 	LateDemotion bool
+	// Force is for a master that is about to stop: the switchover goes on even if that node could not
+	// follow its successor. It skips no check of the replicas' data.
+	Force bool
 	// FinishWatches makes clients wait before they begin a transaction with WATCH, until resume is
 	// called. It returns when no such transaction is open or ctx is done. It may be nil.
 	FinishWatches func(ctx context.Context) (resume func())
