@@ -52,7 +52,7 @@ func TestOldNodeIsReconfigured(t *testing.T) {
 			mustDo(t, master, "DEL", "k")
 
 			s.target = addr
-			err = s.setTargetPriority(ctx, "7")
+			err = s.configSet(ctx, s.target, prioritySetting, "7")
 			if got, _ := s.configGet(ctx, addr, prioritySetting); got != "7" {
 				t.Errorf("priority = %q (%v), want 7", got, err)
 			}

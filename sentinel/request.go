@@ -16,12 +16,9 @@ import (
 )
 
 // With failover.on_crash: request, holdfast asks a Sentinel for a failover before
-// down-after-milliseconds has passed. SENTINEL FAILOVER needs no election, so two requests could
-// promote two replicas. The holdfasts therefore take a lease: a subscription on one replica, which
-// ends with its connection. Nothing is stored, so a holdfast may die at any step.
+// down-after-milliseconds has passed. Nothing is stored, so a holdfast may die at any step.
 
 const (
-	leaseChannel = "holdfast:failover"
 	// maxLeaseTime is how long the lease is kept after a request. By then, other holdfasts can see
 	// the failover.
 	maxLeaseTime = 5 * time.Second
@@ -105,7 +102,9 @@ func (r *requester) request(ctx context.Context, f machine.Failure) error {
 	if err != nil {
 		return err
 	}
-	lease, err := r.takeLease(ctx, first.LeaseReplica)
+	p := r.t.prober
+	p.timeout = checkTimeout
+	lease, err := p.takeLease(ctx, first.LeaseReplica)
 	if err != nil {
 		return err
 	}
@@ -153,29 +152,6 @@ func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[strin
 		nodes[result.Addr] = result
 	}
 	return nodes
-}
-
-// takeLease takes the lease on a replica. Closing the connection releases it.
-func (r *requester) takeLease(ctx context.Context, addr string) (*node.Conn, error) {
-	c, err := r.t.prober.nodes.Connect(ctx, addr, r.t.prober.login, checkTimeout)
-	if err != nil {
-		return nil, fmt.Errorf("the lease on %s cannot be taken: %w", addr, err)
-	}
-	replies, err := c.Transact([]string{"PUBSUB", "NUMSUB", leaseChannel}, []string{"SUBSCRIBE", leaseChannel})
-	var count []node.Reply // the channel and its number of subscribers
-	if err == nil {
-		count, err = replies[0].List()
-	}
-	switch {
-	case err != nil:
-		err = fmt.Errorf("the lease on %s cannot be taken: %w", addr, err)
-	case len(count) != 2 || string(count[1]) != ":0\r\n":
-		err = fmt.Errorf("another holdfast is about to request one: it is subscribed to %s on %s", leaseChannel, addr)
-	default:
-		return c, nil
-	}
-	c.Close()
-	return nil, err
 }
 
 // send sends the request, unless the checks are too old by the time the Sentinel is connected.

@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/internal/plural"
+	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
 
 // A plain SENTINEL FAILOVER loses everything written between the replica's last acknowledgement and
-// its promotion. A switchover prevents that: holdfast fences the master, waits until the replicas
-// have caught up, and only then asks a Sentinel to fail over. The order of the steps is essential.
+// its promotion. A switchover prevents that: holdfast holds its own clients, pauses the writes of
+// all others, waits until the replicas have caught up, and only then asks a Sentinel to fail over.
 // Each step has a timeout and can be undone.
 
 // Timeouts and limits of the steps.
@@ -71,12 +71,18 @@ type switchover struct {
 	demoted       bool            // holdfast demoted the old master
 	demotionSaved bool            // the old master then rewrote its configuration file
 	fencedAt      time.Time       // when the hold began
+	pauses        bool            // holdfast can pause the master's writes
+	pause         *writePause     // nil until it has
+	unprotected   string          // why the master may have executed writes after ackedOffset despite the pause
+	requested     bool            // a Sentinel may have accepted SENTINEL FAILOVER
+	accepted      bool            // it has said so
+	selected      string          // the replica that it has selected; "" if unknown
 }
 
-// Switchover runs a planned failover. It returns nil once another master is served or, with DryRun,
-// once the checks pass. After an error the old master is served again, unless a failover that has
-// already begun replaces it. Settings changed on nodes are restored before Switchover returns, even
-// if ctx is done.
+// Switchover runs a planned failover. It returns nil once another master is served, has all
+// acknowledged writes and accepts new ones or, with DryRun, once the checks pass. After an error the
+// old master is served again, unless the error says otherwise. Settings changed on nodes are restored
+// before Switchover returns, even if ctx is done.
 func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	t := g.trackers[o.Master]
 	if t == nil {
@@ -90,11 +96,26 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	defer cancel()
 	s := &switchover{Switchover: o, g: g, t: t, p: t.prober, startedAt: time.Now()}
 	s.p.timeout = queryTimeout
+	oldMaster := t.View().Master
+	err := s.checkAndRun(ctx)
+	if err != nil && o.Force && !o.DryRun && !s.requested && s.awaitOtherFailover(ctx, oldMaster) {
+		return fmt.Errorf("another failover has made %s the master; this switchover cannot tell whether it lost writes", t.View().Master)
+	}
+	return err
+}
+
+func (s *switchover) checkAndRun(ctx context.Context) error {
 	defer s.restoreSettings()
 	if err := s.check(ctx); err != nil {
 		return err
 	}
-	if o.DryRun {
+	s.chooseDemotion(ctx)
+	for _, step := range []func(context.Context) error{s.choosePause, s.takeLease, s.checkSettings, s.checkCatchUp} {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	if s.DryRun {
 		s.progressf("dry run: all checks passed; nothing was changed")
 		return nil
 	}
@@ -153,24 +174,17 @@ func (s *switchover) run(ctx context.Context) error {
 	if err := s.drain(ctx); err != nil {
 		return err
 	}
-	if err := s.awaitOffsets(ctx); err != nil {
-		return err
-	}
 	aborted := 0
 	if s.CountWatches != nil {
 		aborted = s.CountWatches(ctx)
 	}
-	failOver := s.failOverEarly
-	if s.LateDemotion {
-		failOver = s.failOverLate
-	}
-	if err := failOver(ctx); err != nil {
+	if err := s.failOver(ctx); err != nil {
 		return err
 	}
 	s.restoreSettings()
-	s.reportCopies()
+	err := s.checkResult(ctx)
 	s.progressf("aborted transactions: %d", aborted)
-	return nil
+	return err
 }
 
 // fence holds all commands. First it lets open WATCH transactions finish, because their EXEC would
@@ -184,7 +198,7 @@ func (s *switchover) fence(ctx context.Context) error {
 		cancel()
 		defer resume()
 	}
-	v, err := s.t.fenceMaster(ctx, s.oldView, duration)
+	v, err := s.t.fenceMaster(ctx, s.oldView, duration+s.Timeout)
 	if err != nil {
 		return err
 	}
@@ -193,25 +207,89 @@ func (s *switchover) fence(ctx context.Context) error {
 	return nil
 }
 
-func (s *switchover) requestFailover(ctx context.Context) error {
-	if err := s.g.sendToSentinel(ctx, s.via, "SENTINEL", "FAILOVER", s.Master); err != nil {
-		return fmt.Errorf("send SENTINEL FAILOVER to %s: %w", s.via, err)
-	}
-	s.progressf("sent SENTINEL FAILOVER to %s", s.via)
-	return nil
-}
-
-// failOverLate runs the failover while the old master keeps its role.
-func (s *switchover) failOverLate(ctx context.Context) error {
-	if err := s.requestFailover(ctx); err != nil {
+// failOver lets the replicas catch up, and runs the failover. It connects first, so that the master
+// adds nothing to its stream between the last comparison of offsets and its demotion.
+func (s *switchover) failOver(ctx context.Context) error {
+	master, err := s.connectOldMaster(context.WithoutCancel(ctx))
+	if err != nil {
 		return err
 	}
-	return s.finishLate(ctx, time.Now().Add(s.t.opts.FenceTimeout))
+	defer master.Close()
+	leader, err := s.g.connectSentinel(context.WithoutCancel(ctx), s.via)
+	if err != nil {
+		return fmt.Errorf("the Sentinel at %s is unreachable: %w", s.via, err)
+	}
+	defer leader.Close()
+	if s.pauses {
+		if err := s.pauseWrites(ctx); err != nil {
+			return err
+		}
+	}
+	if err := s.awaitOffsets(ctx); err != nil {
+		return err
+	}
+	if err := s.requestFailover(leader); err != nil {
+		return err
+	}
+	deadline := time.Now().Add(max(s.t.opts.FenceTimeout, minAnnouncementTimeout))
+	if !s.LateDemotion {
+		err := s.demoteEarly(ctx, master, deadline)
+		if err == nil {
+			return s.finishEarly(ctx, deadline)
+		}
+		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)
+	}
+	_ = s.awaitSelection(ctx, deadline) // by then, the other holdfasts hold their clients
+	s.endPause(master)
+	return s.finishLate(ctx, deadline)
+}
+
+// connectOldMaster connects to the process that the checks have seen as master.
+func (s *switchover) connectOldMaster(ctx context.Context) (*node.Conn, error) {
+	c, err := s.p.nodes.Connect(ctx, s.master.Addr, s.p.login, s.p.timeout)
+	if err == nil {
+		if err = checkRunID(c, s.master.RunID); err == nil {
+			return c, nil
+		}
+		c.Close()
+	}
+	return nil, fmt.Errorf("%s: %w", s.master.Addr, err)
+}
+
+// requestFailover returns nil if the Sentinel may have started the failover.
+func (s *switchover) requestFailover(leader *node.Conn) error {
+	if s.pauses && !s.pause.holds() {
+		return fmt.Errorf("the pause of %s was not renewed in time, so the replicas may lack writes", s.master.Addr)
+	}
+	if st := s.t.snapshot.Load(); st.View.Master != s.oldView.Master || st.Candidate != "" || st.Sentinels.IsFailingOver() {
+		return errors.New("another failover has begun")
+	}
+	switch _, err := leader.Do("SENTINEL", "FAILOVER", s.Master); {
+	case node.Refused(err):
+		return fmt.Errorf("send SENTINEL FAILOVER to %s: %w", s.via, err)
+	case err != nil:
+		s.progressf("sent SENTINEL FAILOVER to %s, which has not replied (%v)", s.via, err)
+	default:
+		s.accepted = true
+		s.progressf("sent SENTINEL FAILOVER to %s", s.via)
+	}
+	s.requested = true
+	return nil
 }
 
 // finishLate waits for the new master, and then demotes the old one if its writers are fenced.
 func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
-	if err := s.awaitNewMaster(ctx, deadline); err != nil {
+	err := s.awaitNewMaster(ctx, deadline)
+	if errors.Is(err, errMasterTimeout) {
+		s.awaitAnnouncement(ctx, deadline) // if ctx is done, the failover still gets time to finish
+		if pending := s.settleFailover(ctx); pending != nil {
+			return fmt.Errorf("%w; if it does, what %s accepts until then is lost", pending, s.oldView.Master)
+		}
+		if s.queryAnnouncement() != "" {
+			err = s.awaitNewMaster(context.Background(), time.Now().Add(minAnnouncementTimeout))
+		}
+	}
+	if err != nil {
 		return err
 	}
 	if s.FenceWriters {
@@ -220,8 +298,7 @@ func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
 	return nil
 }
 
-// drain waits for the replies in flight. From then until the promotion, writes that bypass this
-// holdfast can be lost.
+// drain waits for the replies in flight.
 func (s *switchover) drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
@@ -229,37 +306,6 @@ func (s *switchover) drain(ctx context.Context) error {
 		return fmt.Errorf("commands in flight did not finish in time: %w", err)
 	}
 	s.progressf("drained: no commands are in flight")
-	return nil
-}
-
-// awaitOffsets waits until every candidate has reached the offset that the master had after the
-// drain.
-func (s *switchover) awaitOffsets(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, replicaSyncTimeout)
-	defer cancel()
-	master, err := s.p.queryReplication(ctx, s.master.Addr)
-	if err != nil {
-		return err
-	}
-	if master.Role != "master" || master.RunID != s.master.RunID {
-		return fmt.Errorf("%s has restarted or is no longer master", s.master.Addr)
-	}
-	for _, candidate := range s.candidates {
-		for {
-			replica, err := s.p.queryReplication(ctx, candidate.Addr)
-			if err != nil {
-				return fmt.Errorf("waiting for the replicas: %w", err)
-			}
-			if replica.AppliedOffset() >= master.AppliedOffset() {
-				break
-			}
-			if !sleep(ctx, time.Millisecond, nil) {
-				return fmt.Errorf("replica %s did not catch up: it is at offset %d of %d after %v", candidate.Addr, replica.AppliedOffset(), master.AppliedOffset(), replicaSyncTimeout)
-			}
-		}
-	}
-	s.ackedOffset = master.AppliedOffset()
-	s.progressf("replicated: %s caught up to offset %d", plural.Count(len(s.candidates), "replica"), master.AppliedOffset())
 	return nil
 }
 

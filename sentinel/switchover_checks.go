@@ -130,14 +130,7 @@ func (s *switchover) checkNodes(ctx context.Context) (err error) {
 		return err
 	}
 	s.reportVersions()
-	if err := s.awaitRolesRefreshed(ctx); err != nil {
-		return err
-	}
-	s.chooseDemotion(ctx)
-	if !s.FenceWriters {
-		s.progressf("only writes through this holdfast will be stopped; use --fence-writers to also stop those through other instances or directly to the master")
-	}
-	return nil
+	return s.awaitRolesRefreshed(ctx)
 }
 
 // reconnectTimeout is how long Sentinel may take to reconnect to a replica. It tries every second.

@@ -1,12 +1,12 @@
 package sentinel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast/node"
@@ -41,7 +41,8 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	if v := s.master.Version; v.Known() && v.Major < 4 {
 		return v.String() + " cannot continue replication from another master"
 	}
-	if err := s.checkDemotionRights(ctx); node.Refused(err) {
+	commands := [][]string{{nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}}
+	if err := s.checkRights(ctx, s.oldView.Master, commands...); node.Refused(err) {
 		return fmt.Sprintf("holdfast's login may not run MULTI, REPLICAOF, CONFIG REWRITE or CLIENT KILL on %v", err)
 	} else if err != nil {
 		return fmt.Sprintf("cannot check holdfast's rights on %v", err)
@@ -55,54 +56,27 @@ func (s *switchover) lateDemotionReason(ctx context.Context) string {
 	return ""
 }
 
-// checkDemotionRights queues the commands of a demotion in a transaction that it never executes.
-// Redis checks names and ACLs when it queues a command.
-func (s *switchover) checkDemotionRights(ctx context.Context) error {
-	return s.withConn(ctx, s.oldView.Master, func(c *node.Conn) error {
-		if _, err := c.Do("MULTI"); err != nil {
-			return err
-		}
-		for _, command := range [][]string{{nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}} {
-			// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
-			if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
-				return err
-			}
-		}
-		return nil
-	})
-}
-
 // oldMasterDemotion returns the demotion of the old master to a replica of an announced address.
 func (s *switchover) oldMasterDemotion(announced string) machine.Demotion {
 	return machine.Demotion{OldMaster: s.oldView.Master, NewMaster: s.t.View().Master, AnnouncedMaster: announced, RunID: s.master.RunID, AckedOffset: s.ackedOffset}
 }
 
-// failOverEarly runs the failover, and demotes the old master as soon as Sentinel has selected a
-// replica. It completes or undoes the demotion even if ctx is done.
-func (s *switchover) failOverEarly(ctx context.Context) error {
-	// The promotion comes about 50 ms after the selection, so the connection must be ready.
-	c, err := s.p.nodes.Connect(ctx, s.oldView.Master, s.p.login, s.p.timeout)
-	if err == nil {
-		defer c.Close()
-		err = checkRunID(c, s.master.RunID)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", s.oldView.Master, err)
-	}
-	if err := s.requestFailover(ctx); err != nil {
-		return err
-	}
-	deadline := time.Now().Add(max(s.t.opts.FenceTimeout, minAnnouncementTimeout))
-	if err := s.demoteOnSelection(ctx, c, deadline); err != nil {
-		s.LateDemotion = true
-		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)
-		return s.finishLate(ctx, deadline)
-	}
-	err = s.awaitNewMaster(ctx, deadline)
+// finishEarly waits for the new master, and completes or undoes the demotion even if ctx is done.
+func (s *switchover) finishEarly(ctx context.Context, deadline time.Time) error {
+	err := s.awaitNewMaster(ctx, deadline)
 	if err == nil {
 		s.t.unfence() // a fence would apply again if the old master returned
 	}
 	announced := s.awaitAnnouncement(ctx, deadline)
+	if announced == "" {
+		if pending := s.settleFailover(ctx); pending != nil {
+			return fmt.Errorf("%w, so %s stays a replica and there is no master; wait for the Sentinels to fail over, or restart that Sentinel and, "+
+				"if they all still name %[2]s as master, run %s NO ONE on it", pending, s.oldView.Master, nameIn(s.master.Version, "REPLICAOF"))
+		}
+		if s.queryAnnouncement() != "" {
+			announced = s.awaitAnnouncement(ctx, time.Now().Add(restoreTimeout))
+		}
+	}
 	if announced == "" {
 		return s.undoDemotion()
 	}
@@ -116,50 +90,73 @@ func (s *switchover) failOverEarly(ctx context.Context) error {
 	return err
 }
 
-// demoteOnSelection sends REPLICAOF on c once Sentinel has selected a replica that has all writes.
-// It returns nil if the old master may have executed the command.
-func (s *switchover) demoteOnSelection(ctx context.Context, c *node.Conn, deadline time.Time) error {
-	selected, err := s.awaitSelection(ctx, deadline)
-	if err != nil {
-		return err
+// demoteEarly makes the old master, at c, a replica of the one that Sentinel selects. It returns nil
+// if the old master may be a replica.
+func (s *switchover) demoteEarly(ctx context.Context, c *node.Conn, deadline time.Time) error {
+	var source string
+	// The replicas are level with a paused master only until its next PING, so it follows any of them
+	// at once. Without a pause, the other holdfasts need the time until the selection to drain.
+	if s.accepted && s.pause.holds() {
+		likely := slices.MinFunc(s.candidates, func(a, b machine.Probe) int {
+			return cmp.Or(machine.TrueFirst(a.Addr == s.target, b.Addr == s.target), cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.RunID, b.RunID))
+		})
+		if err := s.follow(c, likely.Addr); err != nil {
+			return err
+		}
+		source = likely.Addr
 	}
-	i := slices.IndexFunc(s.candidates, func(r machine.Probe) bool { return r.Addr == selected })
+	err := s.awaitSelection(ctx, deadline)
+	if err == nil && s.selected != source {
+		err = s.follow(c, s.selected)
+	}
+	switch {
+	case err == nil:
+		s.progressf("demoted: %s is a replica of %s, which Sentinel has selected", s.oldView.Master, s.selected)
+	case source == "":
+		return err
+	default:
+		s.progressf("demoted: %s is a replica of %s for now (%v)", s.oldView.Master, source, err)
+	}
+	return nil
+}
+
+// follow sends REPLICAOF on c. It returns nil if the old master may have executed the command.
+func (s *switchover) follow(c *node.Conn, addr string) error {
+	i := slices.IndexFunc(s.candidates, func(r machine.Probe) bool { return r.Addr == addr })
 	if i < 0 {
-		return fmt.Errorf("the Sentinel selected %s, which holdfast has not checked", selected)
+		return fmt.Errorf("the Sentinel selected %s, which holdfast has not checked", addr)
 	}
 	host, port, err := net.SplitHostPort(s.candidates[i].Announced)
 	if err != nil {
 		return err
 	}
-	_, err = c.Do(nameIn(s.master.Version, "REPLICAOF"), host, port)
-	switch {
-	case node.Refused(err):
+	if _, err = c.Do(nameIn(s.master.Version, "REPLICAOF"), host, port); node.Refused(err) {
 		return err
-	case err != nil:
-		s.progressf("%s may have been demoted: no reply to REPLICAOF (%v)", s.oldView.Master, err)
-	default:
-		s.progressf("demoted: %s is a replica of %s, which Sentinel has selected", s.oldView.Master, selected)
+	} else if err != nil {
+		s.progressf("%s may not have been demoted: no reply to REPLICAOF (%v)", s.oldView.Master, err)
 	}
+	s.endPause(c)
 	return nil
 }
 
-// awaitSelection returns the replica that the failover has selected. The selection changes the
+// awaitSelection waits until it can set s.selected. The selection changes the
 // View, because it sets Overtaken.
-func (s *switchover) awaitSelection(ctx context.Context, deadline time.Time) (addr string, err error) {
+func (s *switchover) awaitSelection(ctx context.Context, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
 	for {
 		v, selected := s.t.View(), s.t.snapshot.Load().Candidate
 		switch {
 		case selected != "":
-			return selected, nil
+			s.selected = selected
+			return nil
 		case v.Serving() || v.Master != s.oldView.Master:
-			return "", errors.New("the failover ended before holdfast saw a replica selected")
+			return errors.New("the failover ended before holdfast saw a replica selected")
 		}
 		select {
 		case <-v.Superseded():
 		case <-ctx.Done():
-			return "", errors.New("no replica was selected in time")
+			return errors.New("no replica was selected in time")
 		}
 	}
 }
@@ -217,7 +214,8 @@ func (s *switchover) queryAnnouncement() (announced string) {
 
 // isListedReplica reports whether addr was a replica of the old master.
 func (s *switchover) isListedReplica(addr string) bool {
-	return slices.ContainsFunc(s.oldView.Replicas(), func(r Replica) bool { return r.Address == addr })
+	return addr != "" && addr == s.selected || slices.ContainsFunc(s.candidates, func(c machine.Probe) bool { return c.Addr == addr }) ||
+		slices.ContainsFunc(s.oldView.Replicas(), func(r Replica) bool { return r.Address == addr })
 }
 
 // completeDemotion saves the old master's role and disconnects its clients. Sentinel does that only
@@ -230,36 +228,4 @@ func (s *switchover) completeDemotion(announced string) {
 		return
 	}
 	s.reportDemotion(result)
-}
-
-// undoDemotion makes the old master a master again, and returns the error of the switchover.
-func (s *switchover) undoDemotion() error {
-	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
-	defer cancel()
-	for {
-		err := s.p.withOldMaster(ctx, s.oldMasterDemotion(""), func(c *node.Conn) error {
-			_, err := c.Do(nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE")
-			return err
-		})
-		switch {
-		case err == nil:
-			s.restoreSettings() // so that no client waits for the probes
-			return fmt.Errorf("no Sentinel announced a new master in time; %s is the master again%s", s.oldView.Master, s.describePromoted(ctx))
-		case errors.Is(err, errRestarted):
-			return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
-		case !sleep(ctx, retryInterval, nil):
-			return fmt.Errorf("no Sentinel announced a new master in time, and %s may still be a replica (%w); "+
-				"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.Version, "REPLICAOF"))
-		}
-	}
-}
-
-// describePromoted names the candidates that a failed failover has left as masters.
-func (s *switchover) describePromoted(ctx context.Context) (text string) {
-	for _, c := range s.candidates {
-		if s.p.probe(ctx, c.Addr).Status == machine.StatusMaster {
-			text += fmt.Sprintf("; %s was promoted, and needs %s by hand if SENTINEL RESET has made the Sentinels forget it", c.Addr, nameIn(s.master.Version, "REPLICAOF"))
-		}
-	}
-	return text
 }

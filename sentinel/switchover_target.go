@@ -8,7 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
 
@@ -71,13 +70,16 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 	if original != strconv.Itoa(targetPriority) {
 		s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s", s.target, nameIn(s.master.Version, prioritySetting), original)
 		s.undo = append(s.undo, func() { s.restorePriority(original) })
-		if err := s.setTargetPriority(ctx, strconv.Itoa(targetPriority)); err != nil {
+		if err := s.configSet(ctx, s.target, prioritySetting, strconv.Itoa(targetPriority)); err != nil {
 			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, sentinelRefreshTimeout)
 	defer cancel()
 	for s.priorityAtSentinel() != targetPriority {
+		if v := s.t.View(); v != s.oldView { // a request after a crash needs the lease
+			return fmt.Errorf("master %s is no longer available: %s", s.oldView.Master, v.Reason)
+		}
 		if !sleep(ctx, retryInterval, nil) {
 			return fmt.Errorf("timed out waiting for Sentinel %s to see the new replica-priority of %s", s.via, s.target)
 		}
@@ -97,38 +99,10 @@ func (s *switchover) priorityAtSentinel() int {
 	return 0
 }
 
-func (s *switchover) setTargetPriority(ctx context.Context, value string) error {
-	return s.withConn(ctx, s.target, func(c *node.Conn) error {
-		_, err := c.Do("CONFIG", "SET", nameOn(c, prioritySetting), value)
-		return err
-	})
-}
-
 // restorePriority restores the target's priority, unless it has been changed by someone else. A
 // promotion by Sentinel saves the temporary priority in the node's configuration file, so the file
 // is rewritten too.
 func (s *switchover) restorePriority(original string) {
-	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
-	defer cancel()
-	for {
-		current, err := s.configGet(ctx, s.target, prioritySetting)
-		if err == nil && current != strconv.Itoa(targetPriority) && current != original { // it is already restored if only the reply to an earlier attempt was lost
-			s.reportNotRestored(s.target, prioritySetting, current)
-			return
-		}
-		if err == nil {
-			err = s.setTargetPriority(ctx, original)
-		}
-		if err == nil {
-			break
-		}
-		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s (%v)", s.target, nameIn(s.master.Version, prioritySetting), original, err)
-			return
-		}
-	}
-	if current, err := s.p.queryReplication(ctx, s.target); err == nil && current.Role == "master" {
-		s.rewriteConfig(ctx, s.target)
-	}
-	s.progressf("restored: %s %s on %s", prioritySetting, original, s.target)
+	owns := func(current string) bool { return current == strconv.Itoa(targetPriority) }
+	s.restoreSetting(s.target, prioritySetting, original, owns, func(current, role string) bool { return current == original && role == "master" })
 }

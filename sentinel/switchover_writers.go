@@ -14,8 +14,8 @@ import (
 )
 
 // minReplicasSetting is the setting used to stop writers: a master with fewer connected replicas
-// refuses writes with NOREPLICAS. Other commands still work, so Sentinel notices nothing. CLIENT
-// PAUSE would also block Sentinel's own PUBLISH.
+// refuses writes with NOREPLICAS. Other commands still work, so Sentinel notices nothing. Unlike
+// a pause, it can last until a late demotion.
 const minReplicasSetting = "min-replicas-to-write"
 
 // minFenceValue is the lowest value that counts as a fence. A fence is a random number of at least
@@ -30,21 +30,27 @@ func isFenceValue(value string) bool {
 	return n >= minFenceValue
 }
 
-// fenceWriters makes the old master refuse writes from all clients until the setting is restored.
-func (s *switchover) fenceWriters(ctx context.Context) error {
+// readMinReplicas returns the old master's minReplicasSetting, provided that it can serve as a fence.
+func (s *switchover) readMinReplicas(ctx context.Context) (string, error) {
 	lag, err := s.configGet(ctx, s.oldView.Master, "min-replicas-max-lag")
 	if err != nil {
-		return fmt.Errorf("cannot fence writers: read min-replicas-max-lag: %w", err)
+		return "", fmt.Errorf("cannot fence writers: read min-replicas-max-lag: %w", err)
 	}
 	if lag == "0" {
-		return fmt.Errorf("cannot fence writers: min-replicas-max-lag is 0 on %s, which disables %s", s.oldView.Master, minReplicasSetting)
+		return "", fmt.Errorf("cannot fence writers: min-replicas-max-lag is 0 on %s, which disables %s", s.oldView.Master, minReplicasSetting)
 	}
-	original, err := s.configGet(ctx, s.oldView.Master, minReplicasSetting)
+	value, err := s.configGet(ctx, s.oldView.Master, minReplicasSetting)
+	if isFenceValue(value) {
+		return "", s.otherFenceError(value)
+	}
+	return value, err
+}
+
+// fenceWriters makes the old master refuse writes from all clients until the setting is restored.
+func (s *switchover) fenceWriters(ctx context.Context) error {
+	original, err := s.readMinReplicas(ctx)
 	if err != nil {
 		return err
-	}
-	if isFenceValue(original) {
-		return s.otherFenceError(original)
 	}
 	s.progressf("if holdfast is killed now, restore the setting manually on %s: CONFIG SET %s %s, then CONFIG REWRITE", s.oldView.Master, nameIn(s.master.Version, minReplicasSetting), original)
 	fenceValue := strconv.Itoa(minFenceValue + rand.IntN(minFenceValue))
@@ -94,70 +100,12 @@ func (s *switchover) swapMinReplicas(ctx context.Context, value string) (origina
 	return original, err
 }
 
-func (s *switchover) configGet(ctx context.Context, addr, name string) (value string, err error) {
-	err = s.withConn(ctx, addr, func(c *node.Conn) error {
-		value, err = nodeinfo.ConfigGet(c, nameOn(c, name))
-		return err
-	})
-	return value, err
-}
-
-// withConn is like prober.withConn, but adds the address to errors.
-func (s *switchover) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {
-	if err := s.p.withConn(ctx, addr, do); err != nil {
-		return fmt.Errorf("%s: %w", addr, err)
-	}
-	return nil
-}
-
-// restoreMinReplicas restores the original value if this switchover still owns the fence. It
-// retries for restoreTimeout, even if the switchover was cancelled. A demotion by Sentinel or
-// holdfast saves the fence in the node's configuration file, so the file is rewritten too.
+// restoreMinReplicas restores the original value if this switchover still owns the fence. A demotion
+// by Sentinel or holdfast saves the fence in the node's configuration file, so the file is rewritten too.
 func (s *switchover) restoreMinReplicas(owns func(current string) bool, original string) {
-	ctx, cancel := context.WithTimeout(context.Background(), restoreTimeout)
-	defer cancel()
-	for {
-		current, err := s.configGet(ctx, s.oldView.Master, minReplicasSetting)
-		if err == nil && !owns(current) {
-			if s.demotionSaved && !isFenceValue(current) {
-				s.rewriteConfig(ctx, s.oldView.Master)
-			}
-			s.reportNotRestored(s.oldView.Master, minReplicasSetting, current)
-			return
-		}
-		if err == nil {
-			// If only the reply is lost, the next attempt may find a new owner's fence.
-			owns = func(later string) bool { return later == current }
-			_, err = s.swapMinReplicas(ctx, original)
-		}
-		if err == nil {
-			break
-		}
-		if !sleep(ctx, retryInterval, nil) {
-			s.progressf("NOT restored; run this manually on %s: CONFIG SET %s %s, then CONFIG REWRITE (%v)", s.oldView.Master, nameIn(s.master.Version, minReplicasSetting), original, err)
-			return
-		}
-	}
-	if current, err := s.p.queryReplication(ctx, s.oldView.Master); s.demotionSaved || err == nil && current.Role != "master" {
-		s.rewriteConfig(ctx, s.oldView.Master)
-	}
-	s.progressf("restored: %s %s on %s", minReplicasSetting, original, s.oldView.Master)
-}
-
-func (s *switchover) reportNotRestored(addr, name, value string) {
-	s.progressf("leaving %s at %s on %s: this switchover did not set that value", name, value, addr)
-}
-
-// rewriteConfig sends CONFIG REWRITE to a node. It is not an error if the node has no configuration
-// file.
-func (s *switchover) rewriteConfig(ctx context.Context, addr string) {
-	err := s.p.withConn(ctx, addr, func(c *node.Conn) error {
-		_, err := c.Do("CONFIG", "REWRITE")
-		return err
+	s.restoreSetting(s.oldView.Master, minReplicasSetting, original, owns, func(current, role string) bool {
+		return !isFenceValue(current) && (s.demotionSaved || current == original && role == "slave")
 	})
-	if err != nil && !strings.Contains(err.Error(), "without a config file") {
-		s.progressf("the configuration file of %s may still contain a temporary setting from this switchover; run CONFIG REWRITE on that node (%v)", addr, err)
-	}
 }
 
 // demote makes the old master a replica before its setting is restored, because it would otherwise
@@ -198,21 +146,8 @@ func (s *switchover) reportDemotion(result machine.DemotionResult) {
 	}
 }
 
-// agreedMaster returns the new master as the Sentinels announce it. It returns "" until all
-// connected Sentinels agree and the leader has finished the failover (see
-// Machine.nextDemotion).
-func (s *switchover) agreedMaster() (announced string) {
-	v := s.t.View()
-	for _, stats := range s.sentinels() {
-		for _, r := range stats.Masters {
-			switch {
-			case r.Name != s.Master || !r.Known || !stats.Connected:
-			case !v.Serving() || !v.Proven || r.Address != v.Master || r.Epoch != v.Epoch || r.Stage != "":
-				return ""
-			default:
-				announced = r.Announced
-			}
-		}
-	}
-	return announced
+// agreedMaster returns the master that is served, as the Sentinels announce it, or "" until they agree.
+func (s *switchover) agreedMaster() string {
+	st := s.t.snapshot.Load()
+	return st.Sentinels.AgreedMaster(&st.View)
 }

@@ -106,6 +106,9 @@ func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byt
 			return fmt.Appendf(b, "-NOQUORUM %d usable Sentinels.\r\n", usable)
 		}
 		return fmt.Appendf(b, "+OK %d usable Sentinels. Quorum and failover authorization can be reached\r\n", usable)
+	case "RESET": // with the name as its pattern
+		s.Reset()
+		return append(b, ":1\r\n"...)
 	case "FAILOVER":
 		err := s.Failover()
 		if s.opts.OnRequest != nil {

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -73,18 +72,12 @@ type DemotionResult struct {
 // old master's other clients, the leader waits a second before it reconnects. With a short
 // down-after-milliseconds, the new master would then appear to be down.
 func (m *Machine) nextDemotion() (d Demotion, at time.Time) {
-	if !m.opts.DemoteOldMaster || m.view.State != Serving || !m.view.Proven || m.view.Master != m.addr {
+	if !m.opts.DemoteOldMaster || m.view.Master != m.addr {
 		return Demotion{}, time.Time{}
 	}
-	announced := ""
 	t := m.tallySentinels()
-	for _, r := range t.Reachable {
-		if !r.hasConfig(MasterConfig{m.addr, m.epoch}) || r.FailoverState != "" {
-			return Demotion{}, time.Time{}
-		}
-		announced = cmp.Or(announced, r.Announced)
-	}
-	if len(t.Reachable) < t.Majority() {
+	announced := t.AgreedMaster(&m.view)
+	if announced == "" || len(t.Reachable) < t.Majority() {
 		return Demotion{}, time.Time{}
 	}
 	for _, addr := range slices.Sorted(maps.Keys(m.oldMasters)) {
@@ -129,4 +122,19 @@ func (m *Machine) handleDemotion(result DemotionResult) {
 		m.queueLog(levelWarn, "demote", "cannot make the old master %s a replica of %s: %v", result.OldMaster, result.AnnouncedMaster, result.Err)
 	}
 	m.oldMasters[result.OldMaster] = old
+}
+
+// AgreedMaster returns the verified master that v serves, as the Sentinels announce it. It returns ""
+// until all reachable ones report it, and the leader has finished its failover.
+func (t Tally) AgreedMaster(v *View) string {
+	differs := func(r Report) bool { return !r.hasConfig(MasterConfig{v.Master, v.Epoch}) }
+	if !v.Serving() || !v.Proven || len(t.Reachable) == 0 || t.IsFailingOver() || slices.ContainsFunc(t.Reachable, differs) {
+		return ""
+	}
+	return t.Reachable[0].Announced
+}
+
+// IsFailingOver reports whether a reachable Sentinel is leading a failover.
+func (t Tally) IsFailingOver() bool {
+	return slices.ContainsFunc(t.Reachable, func(r Report) bool { return r.FailoverState != "" })
 }

@@ -1,0 +1,95 @@
+package sentinel
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"syscall"
+
+	"holdfast/node"
+	"holdfast/sentinel/internal/machine"
+)
+
+// A Sentinel keeps trying to promote the replica that it has selected for failover-timeout, by
+// default three minutes. What the old master accepts in that time is lost if it succeeds.
+
+// settleFailover is called when no new master was announced in time. It returns nil once the leader
+// has announced one or can no longer do so. It aborts the failover if the selected replica is dead,
+// or when ctx is done.
+func (s *switchover) settleFailover(ctx context.Context) error {
+	for first := true; ; first = false {
+		isLast := ctx.Err() != nil
+		abort := isLast || s.selected != "" && s.p.probe(ctx, s.selected).ConnRefused
+		err := s.g.withSentinel(context.Background(), s.via, func(c *node.Conn) error { return s.settleOn(c, abort) })
+		switch {
+		case err == nil, errors.Is(err, syscall.ECONNREFUSED), s.t.View().Master != s.oldView.Master: // a Sentinel that restarts forgets its failover
+			return nil
+		case isLast:
+			return fmt.Errorf("the Sentinel at %s may still promote a replica (%w)", s.via, err)
+		case first:
+			s.progressf("still holding commands, because the Sentinel at %s may yet promote a replica (%v)", s.via, err)
+		}
+		sleep(ctx, retryInterval, nil)
+	}
+}
+
+// settleOn returns nil if the leader at c has no promotion ahead of it.
+func (s *switchover) settleOn(c *node.Conn, abort bool) error {
+	reply, err := c.Do("SENTINEL", "MASTER", s.Master)
+	if err != nil {
+		return err
+	}
+	fields, err := reply.Fields()
+	if err != nil {
+		return err
+	}
+	switch state := fields["failover-state"]; {
+	case state == "", state == "none", state == "reconf_slaves", state == "update_config":
+		return nil
+	case !abort:
+		return errors.New("failover-state " + state)
+	}
+	// Sentinel has no other command that ends a failover. It discovers the nodes again within ten seconds.
+	if _, err := c.Do("SENTINEL", "RESET", globEscaper.Replace(s.Master)); err != nil {
+		return fmt.Errorf("SENTINEL RESET: %w", err)
+	}
+	s.progressf("aborted the failover with SENTINEL RESET on %s", s.via)
+	return nil
+}
+
+var globEscaper = strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`)
+
+// undoDemotion makes the old master a master again, and returns the error of the switchover.
+func (s *switchover) undoDemotion() error {
+	restarted := false
+	err := retry(func(ctx context.Context) error {
+		err := s.p.withOldMaster(ctx, s.oldMasterDemotion(""), func(c *node.Conn) error {
+			_, err := c.Do(nameIn(s.master.Version, "REPLICAOF"), "NO", "ONE")
+			return err
+		})
+		if restarted = errors.Is(err, errRestarted); restarted {
+			return nil
+		}
+		return err
+	})
+	switch {
+	case restarted:
+		return fmt.Errorf("no Sentinel announced a new master in time, and %s has restarted", s.oldView.Master)
+	case err != nil:
+		return fmt.Errorf("no Sentinel announced a new master in time, and %s may still be a replica (%w); "+
+			"wait for the Sentinels to fail over or, if they still name it as master, run %s NO ONE on it", s.oldView.Master, err, nameIn(s.master.Version, "REPLICAOF"))
+	}
+	s.restoreSettings() // so that no client waits for the probes
+	return fmt.Errorf("no Sentinel announced a new master in time; %s is the master again%s", s.oldView.Master, s.describePromoted(context.Background()))
+}
+
+// describePromoted names the candidates that a failed failover has left as masters.
+func (s *switchover) describePromoted(ctx context.Context) (text string) {
+	for _, c := range s.candidates {
+		if s.p.probe(ctx, c.Addr).Status == machine.StatusMaster {
+			text += fmt.Sprintf("; %s was promoted, and needs %s by hand if SENTINEL RESET has made the Sentinels forget it", c.Addr, nameIn(s.master.Version, "REPLICAOF"))
+		}
+	}
+	return text
+}
