@@ -184,6 +184,9 @@ func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoi
 	if cfg.Fault.expiringKeys {
 		load.add(newExpiryClient(load.newClient("expiry")))
 	}
+	if cfg.Fault.directWriter {
+		load.add(newDirectWriter(load.newClient("direct"), env))
+	}
 	observer := observeRoles(ctx, env.Nodes, state.elapsed, cfg.Slowdown)
 	load.start()
 	t := new(timeline)

@@ -36,6 +36,8 @@ type Fault struct {
 	Confirmed bool
 	// MustLose marks the control of such a fault. Unless its runs lose some write, the fault proves nothing.
 	MustLose bool
+	// KeepsData means that the failing master keeps its data, so no acknowledged write may be lost.
+	KeepsData bool
 	// NeedsNamespaces means that the fault partitions the network, which requires root.
 	NeedsNamespaces bool
 	// HoldfastOnly means that the fault applies to no other endpoint.
@@ -62,6 +64,7 @@ type Fault struct {
 	maxInterval  time.Duration // between the rounds of a fault that is repeated; see repeat.go
 	lagging      bool          // the replicas lag
 	writersOnly  bool          // the other kinds of clients are left out
+	directWriter bool          // an additional client bypasses the endpoint
 	serverArgs   []string      // extra arguments for the data nodes
 	holdfast     holdfastSettings
 	expiringKeys bool                              // an additional client sets keys that expire
@@ -120,6 +123,11 @@ var Faults = []Fault{
 		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{restart: true}.inject},
 	{Name: "restart-lag", Title: "master restarted empty after 0.1 s, one replica lags", HoldfastOnly: true, OnRequest: true, NeedsTwoReplicas: true,
 		downAfter: sentinelDefaultDownAfter, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: crash{lag: true, restart: true}.inject},
+	{Name: "crash-slow", Title: "master killed, one replica lags, the other replies every 0.3 s", HoldfastOnly: true, OnRequest: true, NeedsTwoReplicas: true, MaxPause: 12 * time.Second,
+		downAfter: sentinelDefaultDownAfter, serverArgs: []string{"--enable-debug-command", "local"}, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectCrashWithSlowReplica},
+	withPersistentMaster(Fault{Name: "unlinked", Title: "master restarted cleanly, replicas without a link", inject: injectUnlinkedRestart}),
+	withPersistentMaster(Fault{Name: "firewall", Title: "a firewall rejects holdfast, replicas without a link", NeedsNamespaces: true, inject: injectFirewall}),
+	withPersistentMaster(Fault{Name: "direct", Title: "master restarted cleanly, one client bypasses holdfast", directWriter: true, inject: injectCleanRestart}),
 	{Name: "no-master", Title: "planned failover, new master demoted just after its announcement", Strict: true, DemotesNewMaster: true, HoldfastOnly: true, OnRequest: true,
 		MaxPause: 15 * time.Second, downAfter: 5 * time.Second, holdfast: holdfastSettings{onCrash: "request"}, setUp: setUpDisklessSync, inject: injectDemotedMaster},
 	{Name: "failovers", Title: "planned failovers 1 to 30 s apart, checked after each", Strict: true, OnRequest: true,

@@ -80,8 +80,10 @@ type Column struct {
 	tolerated func(f Fault, release string) bool
 }
 
-func never(Fault, string) bool              { return false }
-func ifMasterFails(f Fault, _ string) bool  { return !f.Strict && !f.MinoritySide && !f.Confirmed }
+func never(Fault, string) bool { return false }
+func ifMasterFails(f Fault, _ string) bool {
+	return !f.Strict && !f.MinoritySide && !f.Confirmed && !f.KeepsData
+}
 func ifMinoritySide(f Fault, _ string) bool { return f.MinoritySide }
 func ifVIPMoves(f Fault, _ string) bool     { return f.MovesVIP }
 func ifRolledBack(f Fault, release string) bool {

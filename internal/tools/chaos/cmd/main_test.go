@@ -14,8 +14,8 @@ func TestSelectedFaults(t *testing.T) {
 		faults, endpoint string
 		want             int // number of faults; 0 means an error
 	}{
-		{"all", "holdfast", len(chaos.Faults) - 8},
-		{"all", "haproxy", len(chaos.Faults) - 16},
+		{"all", "holdfast", len(chaos.Faults) - 12},
+		{"all", "haproxy", len(chaos.Faults) - 20},
 		{"large", "holdfast", 1},
 		{"f1", "holdfast", 1},
 		{"f5n,f2,f2", "holdfast", 3},
