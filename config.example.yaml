@@ -215,6 +215,7 @@ failover:
   # in the redis section. Done only if all responding Sentinels name the new master with a
   # newer config-epoch, no failover is running, the old master has not restarted, and the
   # new master continues its data. Otherwise holdfast only reports the old master.
+  # After a failover of on_crash: request, it is demoted with either value (docs/crashes.md).
   demote_old_master: false
   # What blocking commands that change data (BLPOP, BLMOVE, XREADGROUP BLOCK) do if the
   # master is lost.

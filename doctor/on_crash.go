@@ -30,7 +30,7 @@ func (s Snapshot) checkDetectionTime(l *troubleList, m sentinel.MasterStats) {
 		return
 	}
 	trouble := l.add("detection-slow", m.View.Name, "", "master %s: after a crash, clients wait at least %v for the Sentinels to notice (down-after-milliseconds); "+
-		"with failover.on_crash: request, holdfast asks them for a failover as soon as that is safe (docs/crashes.md)", m.View.Name, m.DownAfter)
+		"with failover.on_crash: request, holdfast asks them for a failover as soon as that is safe (docs/crashes.md); that is safest with all writers behind holdfast", m.View.Name, m.DownAfter)
 	if s.findNode(m.View.Master).Settings["appendonly"] == "yes" {
 		trouble.addText("; but the master has appendonly, so if it restarts quickly, fewer writes are lost without a request")
 	}
@@ -98,7 +98,28 @@ func (p *NodePoller) checkLeaseRights(ctx context.Context, l *troubleList, n Nod
 	if isForbidden(err) {
 		l.add("request-forbidden", n.Master, n.Address, "holdfast could not request a failover of %s (failover.on_crash: request) while %s is a replica, because that node refuses a command (%v); "+
 			"holdfast's login (redis.username, redis.password) needs +info +multi +exec +pubsub|numsub +subscribe &%s", n.Master, n.Address, err, leaseChannel)
+	} else if missing := p.missingRestartRights(ctx, n); len(missing) > 0 {
+		l.add("request-forbidden", n.Master, n.Address, "holdfast could not pause or demote %s if it restarts as master of %s (failover.on_crash: request), so writes that bypass holdfast could be lost; "+
+			"holdfast's login (redis.username, redis.password) needs %s", n.Address, n.Master, strings.Join(missing, " "))
 	}
+}
+
+// missingRestartRights returns the rights that holdfast lacks to pause and demote n.
+func (p *NodePoller) missingRestartRights(ctx context.Context, n Node) (missing []string) {
+	_ = p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
+		if _, err := c.Do("MULTI"); err != nil { // the commands are only queued
+			return err
+		}
+		for _, need := range []struct{ right, command string }{
+			{"+client|pause", "CLIENT PAUSE 0"}, {"+client|kill", "CLIENT KILL TYPE normal"}, {"+replicaof", "REPLICAOF NO ONE"}, {"+config|rewrite", "CONFIG REWRITE"},
+		} {
+			if _, err := c.Do(strings.Fields(need.command)...); isForbidden(err) {
+				missing = append(missing, need.right)
+			}
+		}
+		return nil
+	})
+	return missing
 }
 
 // checkFailoverRight checks that holdfast's user may send SENTINEL FAILOVER on c. It names a master

@@ -176,6 +176,7 @@ func (g *Group) Run(ctx context.Context) {
 	for _, r := range g.requesters {
 		running.Go(func() { r.run(ctx) })
 		running.Go(func() { r.pauseOutdatedMasters(ctx) })
+		running.Go(func() { r.pauseReplacedMasters(ctx) })
 	}
 	for _, selector := range g.selectors {
 		running.Go(func() { selector.run(ctx) })

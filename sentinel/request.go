@@ -22,11 +22,11 @@ const (
 	// maxLeaseTime is how long the lease is kept after a request. By then, other holdfasts can see
 	// the failover.
 	maxLeaseTime = 5 * time.Second
-	// maxCheckAge is how old the checks may be when the request is sent. A process that stalled for
-	// longer may have lost its lease.
+	// maxCheckAge is how long after the nodes' replies the request may be sent. A process that stalled
+	// for longer may have lost its lease.
 	maxCheckAge = time.Second
-	// checkTimeout limits a query of a node, so that a silent one does not outdate the checks.
-	checkTimeout = maxCheckAge / 2
+	// urgentTimeout is how long a silent node may delay a request that is urgent.
+	urgentTimeout = 500 * time.Millisecond
 
 	requestRetryInterval = 50 * time.Millisecond // plus as much again at random, because holdfasts compete for the lease
 	refusalRetryInterval = time.Second           // after a server has refused a command
@@ -98,19 +98,16 @@ func awaitChange(ctx context.Context, v *View) {
 // request asks a Sentinel for a failover if the checks pass. It returns nil if the request may have
 // been sent, and otherwise what holdfast is waiting for.
 func (r *requester) request(ctx context.Context, f machine.Failure) error {
-	first, err := r.check(ctx, f) // without the lease, so that every holdfast can report what is missing
+	first, _, err := r.check(ctx, f) // without the lease, so that every holdfast can report what is missing
 	if err != nil {
 		return err
 	}
-	p := r.t.prober
-	p.timeout = checkTimeout
-	lease, err := p.takeLease(ctx, first.LeaseReplica)
+	lease, err := r.t.prober.takeLease(ctx, first.LeaseReplica)
 	if err != nil {
 		return err
 	}
 	defer lease.Close()
-	checkedAt := time.Now()
-	plan, err := r.check(ctx, f)
+	plan, checkedAt, err := r.check(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -125,11 +122,17 @@ func (r *requester) request(ctx context.Context, f machine.Failure) error {
 }
 
 // check queries the nodes and the Sentinels, and decides whether a failover is safe now.
-func (r *requester) check(ctx context.Context, f machine.Failure) (machine.RequestPlan, error) {
+func (r *requester) check(ctx context.Context, f machine.Failure) (plan machine.RequestPlan, checkedAt time.Time, err error) {
+	startedAt := time.Now()
 	state := machine.ClusterState{Nodes: r.probeNodes(ctx, f)}
+	checkedAt = startedAt.Add(min(time.Since(startedAt), r.t.prober.timeout)) // any more is a stall
+	if state.Nodes[f.Master.Addr].ConnRefused {                               // it may have returned while a replica was slow
+		state.Nodes[f.Master.Addr] = r.t.prober.probe(ctx, f.Master.Addr)
+	}
 	state.Sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
 	state.Table, state.Now = r.t.snapshot.Load().Nodes, time.Now()
-	return f.Plan(state)
+	plan, err = f.Plan(state)
+	return plan, checkedAt, err
 }
 
 // probeNodes probes the master and the replicas that are not known to be down.
@@ -138,12 +141,17 @@ func (r *requester) probeNodes(ctx context.Context, f machine.Failure) map[strin
 	for _, replica := range f.LiveReplicas(r.t.snapshot.Load().Nodes) {
 		addrs = append(addrs, replica.Address)
 	}
-	p := r.t.prober
-	p.timeout = min(p.timeout, checkTimeout)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	urgentAt := time.Now().Add(urgentTimeout)
 	results := make([]machine.Probe, min(len(addrs), 1+replicalimit.Examined))
 	var wg sync.WaitGroup
 	for i := range results {
-		wg.Go(func() { results[i] = p.probe(ctx, addrs[i]) })
+		wg.Go(func() {
+			if results[i] = r.t.prober.probe(ctx, addrs[i]); f.IsUrgent(results[i]) {
+				time.AfterFunc(time.Until(urgentAt), cancel)
+			}
+		})
 	}
 	wg.Wait()
 	nodes := make(map[string]machine.Probe)
@@ -169,6 +177,7 @@ func (r *requester) send(ctx context.Context, f machine.Failure, sentinel string
 	if node.Refused(err) {
 		return fmt.Errorf("SENTINEL FAILOVER is refused by %s: %w", sentinel, err)
 	}
+	r.t.poll() // shows the failover to a login that gets no events
 	r.lastSent.Store(&FailoverRequest{Cause: f.Cause, Sentinel: sentinel, At: at})
 	r.waiting.Store(nil)
 	r.sent.Add(1)

@@ -192,7 +192,7 @@ func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	case r != nil && r.switchover != nil && v == exemptAs("fence-timeout") && r.by == l.cmd.sender():
 		return knownAs("switchover-resumes-before-promotion")
 	case r != nil && r.unlinked && f.Old.(*node).returnedWith(l.write, r.at):
-		return knownAs("request-promotes-unlinked-replica")
+		return violation
 	}
 	return v
 }

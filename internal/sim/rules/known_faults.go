@@ -11,7 +11,6 @@ var KnownFaults = []KnownFault{
 	{"switchover-accepts-restarted-replica", 1, "TestSwitchoverFailsIfSelectedReplicaRestartsEmpty", "a switchover succeeds although the selected replica has restarted without its data"},
 	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
-	{"request-promotes-unlinked-replica", 1, "TestNoRequestIfReplicasHadNoLink", "on_crash: request promotes a replica that had lost its link before the crash"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.

@@ -43,7 +43,10 @@ func (inj *injector) withoutLinks(ctx context.Context, fail func(master *rediste
 		}
 		return err
 	}
-	if err := errors.Join(onReplicas("CONFIG", "SET", "masterauth", "wrong"), onReplicas("CLIENT", "KILL", "TYPE", "master")); err != nil {
+	if err := onReplicas("CONFIG", "SET", "masterauth", "wrong"); err != nil {
+		return err
+	}
+	if _, err := master.Do(ctx, "CLIENT", "KILL", "TYPE", "replica"); err != nil { // all at once, so that they stay level
 		return err
 	}
 	inj.recordEvent("stopped replication")

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -26,11 +27,16 @@ type Demotion struct {
 
 	RunID       string // of the old master when it was served
 	AckedOffset int64  // highest offset acknowledged by its replicas; the new master must have it
+
+	// After a requested failover, RunID is that of the process that has returned, and this is the
+	// replication id of the one that failed.
+	FailedStream string
 }
 
 // UnsafeReason returns why the old master must not be demoted, or "" if it may be. The arguments
 // are the latest probes of the two nodes.
 func (d Demotion) UnsafeReason(oldProbe, newProbe Probe) string {
+	oldProbe.History.ID = cmp.Or(d.FailedStream, oldProbe.History.ID)
 	switch {
 	case d.RunID == "" || oldProbe.RunID != d.RunID:
 		return fmt.Sprintf("the process at %s is not the one that was master", d.OldMaster)
@@ -72,6 +78,9 @@ type DemotionResult struct {
 // old master's other clients, the leader waits a second before it reconnects. With a short
 // down-after-milliseconds, the new master would then appear to be down.
 func (m *Machine) nextDemotion() (d Demotion, at time.Time) {
+	if d, at := m.replacedDemotion(); d.OldMaster != "" {
+		return d, at
+	}
 	if !m.opts.DemoteOldMaster || m.view.Master != m.addr {
 		return Demotion{}, time.Time{}
 	}
@@ -82,7 +91,7 @@ func (m *Machine) nextDemotion() (d Demotion, at time.Time) {
 	}
 	for _, addr := range slices.Sorted(maps.Keys(m.oldMasters)) {
 		old := m.oldMasters[addr]
-		if addr == m.addr || !old.superseded || old.seenAsReplica || old.demoted || old.skipReason != "" || old.attempts >= maxDemoteAttempts {
+		if addr == m.addr || addr == m.lineage.Replaced.Data.Address || !old.superseded || old.seenAsReplica || old.demoted || old.skipReason != "" || old.attempts >= maxDemoteAttempts {
 			continue
 		}
 		next := m.now
@@ -99,7 +108,7 @@ func (m *Machine) nextDemotion() (d Demotion, at time.Time) {
 // handleDemotion handles the result of an attempt to demote an old master.
 func (m *Machine) handleDemotion(result DemotionResult) {
 	old, ok := m.oldMasters[result.OldMaster]
-	if !ok {
+	if !ok && result.OldMaster != m.lineage.Replaced.Data.Address { // which may predate a reload
 		return
 	}
 	old.attempts++

@@ -30,6 +30,8 @@ type Lineage struct {
 	Ahead []string `json:"Ahead,omitempty"` // describes the replicas that have the data, or may; the master is not served while there are any
 	Loss  string   `json:"Loss,omitempty"`  // becomes Broken once there are none
 
+	Replaced replacement `json:"Replaced,omitzero"` // with failover.on_crash: request
+
 	Replicas int `json:"Replicas,omitzero"` // how many the master of Last is expected to have; see replicaCounts
 
 	Restarts  uint64 `json:"Restarts"`

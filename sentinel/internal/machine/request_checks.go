@@ -145,6 +145,9 @@ func (f Failure) checkCrashed(c ClusterState, replicas []Replica) error {
 			best = p
 		}
 	}
+	if err := f.checkReplicatedUntilCrash(c, replicas); err != nil {
+		return err
+	}
 	if level {
 		return nil
 	}

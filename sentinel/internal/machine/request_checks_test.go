@@ -16,12 +16,12 @@ func crashedCluster() (Failure, *ClusterState) {
 	c := &ClusterState{Now: now, Nodes: map[string]Probe{"m": {Addr: "m", Status: StatusConnFailed, ConnRefused: true}}}
 	for _, addr := range []string{"a", "b"} {
 		c.Nodes[addr] = Probe{Addr: addr, Status: StatusReplica, MasterAddr: "m", Info: nodeinfo.Info{Offset: 100, ReplicaOffset: 100, Priority: 100, Keys: 1,
-			History: nodeinfo.History{ID: "x"}, HasStream: true, LinkDown: true}}
+			History: nodeinfo.History{ID: "x"}, HasStream: true, LinkDown: true, LinkLost: true}, FinishedAt: now}
 	}
 	c.Sentinels.Known = 3
 	for _, id := range []string{"2", "1", "3"} {
-		r := Report{Via: "s" + id, ID: id, Addr: "m", Epoch: 1, Flags: "master", Role: "master", ReceivedAt: now, NumReplicas: 2,
-			DownAfter: 30 * time.Second, Pings: pingTimes{downAfter: 30 * time.Second}}
+		r := Report{Via: "s" + id, ID: id, Addr: "m", Epoch: 1, Flags: "master,disconnected", StartedAt: now, Role: "master", ReceivedAt: now, NumReplicas: 2,
+			DownAfter: 30 * time.Second, Pings: pingTimes{reported: true, downAfter: 30 * time.Second}}
 		for _, addr := range []string{"b", "a"} {
 			r.Replicas = append(r.Replicas, Replica{Address: addr, announced: addr, Flags: "slave", Offset: 50, Priority: 100, infoAge: 2 * time.Second})
 		}
@@ -67,6 +67,8 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		records("b", func(r *Replica) { r.Flags, r.Refused = "s_down,slave", "is down" })
 	}
 	restarted := func(h nodeinfo.History) { f.Kind, f.Restarted = masterOutdated, h }
+	both := func(change func(*Probe)) { node("a", change); node("b", change) }
+	unlinked := func(p *Probe) { p.LinkDownFor = 2 * time.Second }
 	justRead := func(r *Replica) { r.infoAge = 400 * time.Millisecond }
 	wiped := func(p *Probe) { p.History.ID, p.Keys = "y", 0 }
 	demoted := func() { // m follows a, and b follows m
@@ -101,6 +103,20 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 		"replica down for long":      {func() { down(); f.Data.Attached = []string{"a"} }, ""},
 		"replica down, but attached": {down, "flags replica b"},
 		"no replica is eligible":     {func() { priority("a", 0); priority("b", 0) }, "no replica that it would promote"},
+
+		"a Sentinel hears the master":  {func() { last().Flags = "master" }, "s3 still gets replies"},
+		"a Sentinel is cut off":        {func() { last().Flags, last().Pings.sinceOK = "master", 3*time.Second }, ""},
+		"links had stalled":            {func() { f.Data.Offset = 101 }, "lacks at least 1 byte"},
+		"idle":                         {func() { f.Data.Offset = 100 }, ""},
+		"idle, no link at the probe":   {func() { f.Data.Offset, f.Data.Attached = 100, nil }, "before the crash"},
+		"linked since the probe":       {func() { f.Data.Attached = nil }, ""},
+		"links lost since the probe":   {func() { both(unlinked) }, "before the crash"},
+		"started since, links lost":    {func() { f.Data = dataSample{}; both(unlinked) }, "before the crash"},
+		"started since, links stalled": {func() { f.Data = dataSample{}; both(func(p *Probe) { p.StartedAt = c.Now.Add(4 * time.Second) }) }, "noticed the crash late"},
+		"one link lost":                {func() { node("a", unlinked) }, ""},
+		"a second has just begun":      {func() { both(func(p *Probe) { p.LinkDownFor = time.Second }) }, ""},
+		"replicas have restarted":      {func() { both(func(p *Probe) { p.LinkLost = false }) }, "before the crash"},
+		"outdated, and crashed again":  {func() { both(unlinked); f.wasOutdated = true }, ""},
 
 		"lag is unknown":               {lag, "does not know them yet"},
 		"lag is known":                 {knownLag, ""},

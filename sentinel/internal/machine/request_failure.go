@@ -32,7 +32,14 @@ type Failure struct {
 	Cause string     // for an operator
 	Data  dataSample // the master's data when it was last served; zero if that is unknown
 
-	Restarted nodeinfo.History // with masterOutdated, the history of the new process
+	Restarted   nodeinfo.History // with masterOutdated, the history of the new process
+	wasOutdated bool             // the master's last process had less data than a replica
+}
+
+// IsUrgent reports whether the request must not wait for other nodes, because the probed replica has
+// data that it is about to discard.
+func (f Failure) IsUrgent(p Probe) bool {
+	return f.Kind == masterOutdated && !p.Loading && p.isAhead(f.Data, f.Restarted)
 }
 
 // minDemotedTime is how long the master must have been a replica to count as failed. A switchover
@@ -44,7 +51,7 @@ func (m *Machine) failure() Failure {
 	if !m.opts.RequestFailover || m.view.State != Doubt && m.view.State != Verifying || m.conflict != "" {
 		return Failure{}
 	}
-	f := Failure{FailureID: FailureID{Master: MasterConfig{m.addr, m.epoch}, Outage: m.failoverNumber()}}
+	f := Failure{FailureID: FailureID{Master: MasterConfig{m.addr, m.epoch}, Outage: m.failoverNumber()}, wasOutdated: m.outdatedReason() != ""}
 	if m.lineage.Accepted.isFromNode(m.addr, m.announcedMaster()) {
 		f.Data = m.lineage.Accepted
 	}

@@ -60,6 +60,7 @@ type Snapshot struct {
 	MasterProbe  Probe // the latest, whatever its result
 	Failure      Failure
 	RestartWatch RestartWatch
+	Replaced     ReplacedMaster
 
 	Alert, ShortAlert  bool // see sentinel.Alert
 	FencedBySwitchover bool
@@ -97,6 +98,7 @@ func (m *Machine) Step(now time.Time, in Input) Output {
 	m.updateStreams()
 	m.updateNodes()
 	m.updateReplicaSet()
+	m.updateReplacement()
 
 	out := Output{Snapshot: m.takeSnapshot(), Poll: m.wantPoll, Logs: m.logQueue}
 	if m.logQueue = nil; m.wantPoll {
@@ -112,7 +114,7 @@ func (m *Machine) takeSnapshot() *Snapshot {
 	t := m.tallySentinels()
 	s := &Snapshot{
 		MasterStats: m.stats(t), TakenAt: m.now, Foreign: maps.Clone(m.foreign), Lineage: m.lineage, Streams: m.streams, Sentinels: t,
-		Nodes: m.otherNodes, MasterProbe: m.probes[m.addr], Failure: m.failure(), RestartWatch: m.restartWatch(t),
+		Nodes: m.otherNodes, MasterProbe: m.probes[m.addr], Failure: m.failure(), RestartWatch: m.restartWatch(t), Replaced: m.replacedMaster(t),
 		Alert: !m.alertDeadline().IsZero(), ShortAlert: !m.shortAlertDeadline().IsZero(), FencedBySwitchover: m.isFencedBySwitchover(),
 	}
 	m.view.stats.Store(&s.MasterStats)
