@@ -16,12 +16,13 @@ import (
 	"holdfast/sentinel"
 )
 
-// Timeouts for a switchover requested over HTTP.
+// Timeouts for a switchover or yield requested over HTTP.
 const (
 	defaultSwitchoverTimeout = 30 * time.Second
 	maxSwitchoverTimeout     = 5 * time.Minute
-	cleanupTimeout           = 20 * time.Second // to undo temporary changes and report the result; also the timeout of a yield
-	clientSummaryTimeout     = 2 * time.Second  // for the proxy to finish its statistics of the failover
+	yieldTimeout             = 20 * time.Second
+	resultTimeout            = time.Minute     // after its timeout, a switchover may still finish the failover and check the result
+	clientSummaryTimeout     = 2 * time.Second // for the proxy to finish its statistics of the failover
 )
 
 // OutcomeTrailer is the HTTP trailer that contains the outcome of a switchover, yield or kill
@@ -42,11 +43,11 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 		textResponse(http.StatusBadRequest, err.Error()).write(w)
 		return
 	}
-	s.runAction(w, r, opts.Timeout+cleanupTimeout, func(report func(string)) error {
+	s.runAction(w, r, opts.Timeout+resultTimeout, func(report func(string)) error {
 		opts.Say = report
 		deadline := time.Now().Add(opts.Timeout)
-		if master, remote := s.masterIsRemote(opts.Master); remote && ifLocal {
-			report("nothing to do: the master " + master + " does not run on this machine")
+		if reason := s.unmetCondition(opts.Master, ifLocal); reason != "" {
+			report("nothing to do: " + reason)
 			return nil
 		}
 		if opts.DryRun {
@@ -55,7 +56,7 @@ func (s *Server) handleSwitchover(w http.ResponseWriter, r *http.Request) {
 		if err := s.sources.Switchover(r.Context(), opts); err != nil {
 			return fmt.Errorf("switchover failed: %w", err)
 		}
-		if ifLocal && !opts.DryRun {
+		if ifLocal.Enabled && !opts.DryRun {
 			report(s.awaitSentinels(r.Context(), opts.Master, deadline))
 		}
 		if !opts.DryRun {
@@ -77,7 +78,7 @@ func (s *Server) reportTroubles(master string, report func(string)) {
 
 // handleYield moves virtual addresses to another node. ?vip=NAME selects one instance.
 func (s *Server) handleYield(w http.ResponseWriter, r *http.Request) {
-	s.runAction(w, r, cleanupTimeout, func(report func(string)) error { return s.sources.Yield(r.Context(), r.URL.Query().Get("vip"), report) })
+	s.runAction(w, r, yieldTimeout, func(report func(string)) error { return s.sources.Yield(r.Context(), r.URL.Query().Get("vip"), report) })
 }
 
 // runAction runs a state-changing action and streams its progress, one step per line. The caller
@@ -104,34 +105,47 @@ func (s *Server) runAction(w http.ResponseWriter, r *http.Request, timeout time.
 	w.Header().Set(OutcomeTrailer, outcome)
 }
 
-// masterIsRemote returns the address of the named master and whether it runs on another machine.
-func (s *Server) masterIsRemote(name string) (master string, remote bool) {
+// unmetCondition says why if_local excludes the named master, or returns "".
+func (s *Server) unmetCondition(name string, ifLocal localaddr.Condition) string {
+	if !ifLocal.Enabled {
+		return ""
+	}
 	for _, m := range s.sources.Sentinel().Masters {
-		if addr, err := netip.ParseAddrPort(m.View.Master); err == nil && m.View.Name == name {
-			return m.View.Master, !localaddr.Read().Assigned(addr.Addr())
+		switch addr, err := netip.ParseAddrPort(m.View.Master); {
+		case err != nil || m.View.Name != name:
+		case !localaddr.Read().Assigned(addr.Addr()):
+			return fmt.Sprintf("the master %s does not run on this machine", addr)
+		case ifLocal.Port != 0 && ifLocal.Port != addr.Port():
+			return fmt.Sprintf("the master %s runs on this machine, but not on port %d", addr, ifLocal.Port)
 		}
 	}
-	return "", false
+	return ""
 }
 
 // parseSwitchover reads the switchover options from the query.
-func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal bool, err error) {
+func parseSwitchover(r *http.Request) (opts sentinel.Switchover, ifLocal localaddr.Condition, err error) {
 	query := r.URL.Query()
 	opts.Master, opts.To = query.Get("master"), query.Get("to")
 	if opts.Master == "" {
-		return opts, false, errors.New("missing parameter master; use /switchover?master=NAME")
+		return opts, ifLocal, errors.New("missing parameter master; use /switchover?master=NAME")
 	}
-	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "late_demotion": &opts.LateDemotion, "if_local": &ifLocal} {
+	for name, dest := range map[string]*bool{"dry_run": &opts.DryRun, "fence_writers": &opts.FenceWriters, "late_demotion": &opts.LateDemotion, "force": &opts.Force} {
 		if value := query.Get(name); value != "" {
 			if *dest, err = strconv.ParseBool(value); err != nil {
-				return opts, false, fmt.Errorf("%s must be true or false, not %q", name, value)
+				return opts, ifLocal, fmt.Errorf("%s must be true or false, not %q", name, value)
 			}
 		}
 	}
+	if value := query.Get("if_local"); value != "" {
+		if err := ifLocal.Set(value); err != nil {
+			return opts, ifLocal, fmt.Errorf("if_local %w, not %q", err, value)
+		}
+	}
+	opts.Force = opts.Force || ifLocal.Enabled // the master stops even if its hook fails
 	opts.Timeout = defaultSwitchoverTimeout
 	if value := query.Get("timeout"); value != "" {
 		if opts.Timeout, err = time.ParseDuration(value); err != nil || opts.Timeout < time.Second || opts.Timeout > maxSwitchoverTimeout {
-			return opts, false, fmt.Errorf("timeout must be a duration from 1s to %v, not %q", maxSwitchoverTimeout, value)
+			return opts, ifLocal, fmt.Errorf("timeout must be a duration from 1s to %v, not %q", maxSwitchoverTimeout, value)
 		}
 	}
 	return opts, ifLocal, nil

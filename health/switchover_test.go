@@ -52,6 +52,8 @@ func TestSwitchoverRejectsBadRequests(t *testing.T) {
 		{"sidecar", "127.0.0.6:1000", "master=mymaster", nil, http.StatusForbidden},
 		{"no master", localPeer, "", nil, http.StatusBadRequest},
 		{"invalid boolean", localPeer, "master=m&dry_run=maybe", nil, http.StatusBadRequest},
+		{"invalid force", localPeer, "master=m&force=maybe", nil, http.StatusBadRequest},
+		{"invalid port", localPeer, "master=m&if_local=65536", nil, http.StatusBadRequest},
 		{"timeout too long", localPeer, "master=m&timeout=1h", nil, http.StatusBadRequest},
 	} {
 		if resp := postSwitchover(s, c.peer, c.query, c.header...); resp.StatusCode != c.want {
@@ -109,6 +111,11 @@ func TestSwitchoverIfLocalSkipsRemoteMaster(t *testing.T) {
 		{"192.0.2.1:6379", "master=mymaster", true},
 		{"192.0.2.1:6379", "master=mymaster&if_local=true", false},
 		{"127.0.0.1:6379", "master=mymaster&if_local=true", true},
+		{"127.0.0.1:6379", "master=mymaster&if_local=1", true},
+		{"192.0.2.1:6379", "master=mymaster&if_local=0", true},
+		{"127.0.0.1:6379", "master=mymaster&if_local=6379", true},
+		{"127.0.0.1:6379", "master=mymaster&if_local=6380", false},
+		{"192.0.2.1:6379", "master=mymaster&if_local=6379", false},
 		{"", "master=mymaster&if_local=true", true}, // Switchover itself reports that no master is served
 	} {
 		f := healthyFixture()
@@ -122,6 +129,15 @@ func TestSwitchoverIfLocalSkipsRemoteMaster(t *testing.T) {
 		resp := postSwitchover(s, localPeer, c.query)
 		if started != c.wantStarted || resp.Trailer.Get(OutcomeTrailer) == OutcomeDone == started {
 			t.Errorf("%+v: started = %v, trailer = %s", c, started, resp.Trailer)
+		}
+	}
+}
+
+func TestIfLocalImpliesForce(t *testing.T) {
+	for query, want := range map[string]bool{"": false, "if_local=false": false, "force=true": true, "if_local=true&force=false": true, "if_local=6379": true} {
+		opts, _, err := parseSwitchover(httptest.NewRequest(http.MethodPost, "/switchover?master=m&"+query, nil))
+		if err != nil || opts.Force != want {
+			t.Errorf("%q: Force = %v, error = %v", query, opts.Force, err)
 		}
 	}
 }

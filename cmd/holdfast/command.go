@@ -96,6 +96,9 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 		if hasTypographicDash(flags.Arg(0)) {
 			return "", fmt.Errorf("%q begins with a typographic dash; type -- instead", flags.Arg(0))
 		}
+		if f := flags.Lookup("if-local"); f != nil && f.Value.String() == "true" && operand != "" && (isNumber(operand) || isNumber(flags.Arg(0))) {
+			return "", errors.New("too many arguments; " + portSyntaxHint)
+		}
 		if operand != "" || c.Operand == "" {
 			return "", fmt.Errorf("unexpected argument %q", flags.Arg(0))
 		}

@@ -143,6 +143,7 @@ func TestProbeCommandsRecognizeReleases(t *testing.T) {
 		{"clients", exitFailure, "older version"},
 		{"yield", exitFailure, "older version"},
 		{"switchover --if-local", exitFailure, "would ignore"},
+		{"switchover --if-local=6379", exitFailure, "would ignore"},
 		{"switchover --to 10.0.0.3", exitFailure, "would ignore"},
 	} {
 		if code, out, errOut := runAt(t, address, c.line); code != c.code || !strings.Contains(out+errOut, c.want) {
@@ -200,6 +201,48 @@ func TestReloadWithoutHealthAddressNamesSIGHUP(t *testing.T) {
 		if code, _, errOut := runCLI(t, "reload", "-c", file); code != want || !strings.Contains(errOut, "SIGHUP") {
 			t.Errorf("%q: exit code %d, stderr: %s", address, code, errOut)
 		}
+	}
+}
+
+func TestSwitchoverForceAndIfLocalFlags(t *testing.T) {
+	address := serveAsHoldfast(t, `{"pid": 7, "masters": [{"name": "a"}, {"name": "7000"}]}`, func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Trailer", health.OutcomeTrailer)
+		fmt.Fprintln(w, r.URL.RawQuery)
+		w.Header().Set(health.OutcomeTrailer, health.OutcomeDone)
+	})
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"a", exitOK, "force=false&if_local=false&"},
+		{"a --force", exitOK, "force=true&if_local=false&"},
+		{"--if-local a", exitOK, "if_local=true&"},
+		{"--if-local=true a", exitOK, "if_local=true&"},
+		{"--if-local=1 a", exitOK, "if_local=true&"},
+		{"--if-local=0 a", exitOK, "if_local=false&"},
+		{"--if-local=6379 a", exitOK, "if_local=6379&"},
+		{"--if-local 7000", exitOK, "if_local=true&late_demotion=false&master=7000&"},
+		{"--if-local 6379", exitUsage, portSyntaxHint},
+		{"--if-local 6379 a", exitUsage, portSyntaxHint},
+		{"a --if-local 6379", exitUsage, portSyntaxHint},
+		{"a --if-local=", exitUsage, "or a port"},
+		{"a --if-local=00", exitUsage, "or a port"},
+		{"a --if-local=65536", exitUsage, "or a port"},
+		{"a --if-local=localhost:6379", exitUsage, "or a port"},
+	} {
+		if code, out, errOut := runAt(t, address, "switchover "+c.args); code != c.code || !strings.Contains(out+errOut, c.want) {
+			t.Errorf("%s: exit code %d\nstdout: %s\nstderr: %s", c.args, code, out, errOut)
+		}
+	}
+}
+
+func TestOlderHoldfastRefusesIfLocalPort(t *testing.T) {
+	address := serveAsHoldfast(t, `{"pid": 7}`, func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, `if_local is true or false, not "6379"`, http.StatusBadRequest) // as 8f31a87 does
+	})
+	if code, _, errOut := runAt(t, address, "switchover a --if-local=6379"); code != exitFailure || !strings.Contains(errOut, "older version") {
+		t.Errorf("exit code %d, stderr: %s", code, errOut)
 	}
 }
 

@@ -84,7 +84,13 @@ func implicitHealthAddress() string {
 // postAndStream runs an action on the holdfast at target, prints its progress, and returns the exit
 // code. The caller must have fetched the status.
 func postAndStream(ctx context.Context, target, path string, out streams) int {
-	switch outcome, err := control.Post(ctx, target, path, out.out); {
+	outcome, err := control.Post(ctx, target, path, out.out)
+	return out.reportOutcome(target, outcome, err)
+}
+
+// reportOutcome is like report, for the results of control.Post.
+func (out streams) reportOutcome(target, outcome string, err error) int {
+	switch {
 	case err != nil:
 		return out.report(err)
 	case outcome == health.OutcomeDone:
