@@ -11,7 +11,7 @@
 spec:
   template:
     spec:
-      # The switchover takes at most 30 s. The rest is for Redis to save its data.
+      # Redis waits at most 40 s for the switchover, whose timeout is 30 s. The rest is for saving its data.
       terminationGracePeriodSeconds: 90
       containers:
         - name: redis

@@ -158,7 +158,7 @@ pdb:
   minAvailable: ""
   maxUnavailable: ""
 
-# Limits who may connect. The health port has no password, and can start a switchover.
+# Limits who may connect. The health port has no password, and shows the status.
 networkPolicy:
   enabled: false
   # NetworkPolicy peers that may use the Service. An empty list admits none.
