@@ -155,7 +155,7 @@ func (h *Holdfast) command(args ...string) *exec.Cmd {
 // RunCommand runs a subcommand such as reload or switchover against h, and returns its output. The
 // error wraps an *exec.ExitError if the exit code is not 0.
 func (h *Holdfast) RunCommand(ctx context.Context, args ...string) (string, error) {
-	p, err := StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.HealthAddr)...))
+	p, err := h.StartCommand(args...)
 	if err != nil {
 		return "", err
 	}
@@ -165,6 +165,11 @@ func (h *Holdfast) RunCommand(ctx context.Context, args ...string) (string, erro
 		err = fmt.Errorf("holdfast %s: %w\n%s", args[0], err, p.Tail())
 	}
 	return p.Log(), err
+}
+
+// StartCommand is like RunCommand, but does not wait for the subcommand.
+func (h *Holdfast) StartCommand(args ...string) (*Process, error) {
+	return StartProcess(h.opts.Host, h.command(append(args[:len(args):len(args)], "-a", h.HealthAddr)...))
 }
 
 // Get requests a path from the health server.

@@ -64,8 +64,8 @@ const (
 func (f Fault) ClusterOptions() redistest.Options {
 	o := redistest.Options{Replicas: 2, Sentinels: 3, Namespaces: f.NeedsNamespaces, SentinelConf: f.sentinelConf,
 		DownAfter: f.downAfter, Args: f.serverArgs}
-	if f.lagging {
-		o.Lags = []time.Duration{randomLag(), randomLag(), randomLag()}
+	if f.lag != nil {
+		o.Lags = []time.Duration{f.lag(), f.lag(), f.lag()}
 	}
 	if f.UsesVIP {
 		o.Endpoints = vipNodes + 1
@@ -78,6 +78,7 @@ func (cfg Config) clusterOptions() redistest.Options {
 	o.Server = cfg.Server
 	if cfg.Nodes != 0 {
 		o.Replicas = cfg.Nodes - 1
+		o.Lags = o.Lags[:min(len(o.Lags), cfg.Nodes)]
 	}
 	return o
 }
@@ -122,7 +123,7 @@ func (cfg Config) setUp(ctx context.Context, c *redistest.Cluster) (env *Env, en
 	env = newEnv(c)
 	env.holdfast = cfg.Fault.holdfast
 	env.holdfast.onCrash, env.holdfast.lateDemotion = cmp.Or(cfg.OnCrash, env.holdfast.onCrash), cfg.LateDemotion
-	if cfg.Fault.lagging {
+	if cfg.Fault.lag != nil {
 		env.sentinelKeys = ", address_map: " + c.AddressMap()
 	}
 	if cfg.Fault.setUp != nil {
@@ -161,11 +162,11 @@ func (cfg Config) withDefaults() Config {
 // newRunState returns the shared state for clients that dial the endpoint from the given host. If
 // it has several instances, the connections go to each in turn.
 func (cfg Config) newRunState(from *redistest.Host, endpoint *RunningEndpoint) *runState {
-	addrs := append([]string{endpoint.Addr}, endpoint.extraAddrs...)
+	instances := endpoint.instances()
 	var dials atomic.Uint32
 	return &runState{
 		dial: func(ctx context.Context) (net.Conn, error) {
-			return from.DialContext(ctx, "tcp", addrs[int(dials.Add(1))%len(addrs)])
+			return from.DialContext(ctx, "tcp", instances[int(dials.Add(1))%len(instances)].Addr)
 		},
 		startedAt:    time.Now(),
 		replyTimeout: cfg.ReplyTimeout,
@@ -175,12 +176,24 @@ func (cfg Config) newRunState(from *redistest.Host, endpoint *RunningEndpoint) *
 	}
 }
 
+// newWorkload returns the clients that the fault asks for.
+func (cfg Config) newWorkload(env *Env, endpoint *RunningEndpoint, state *runState) *workload {
+	switch {
+	case cfg.Fault.writersOnly:
+		return newWorkload(state, 1) // the writers are the first group
+	case cfg.Fault.writersOnEach:
+		load := newWorkload(state, 0)
+		for _, e := range endpoint.instances() {
+			load.addWritersOfEachKind(func(ctx context.Context) (net.Conn, error) { return env.clientHost().DialContext(ctx, "tcp", e.Addr) })
+		}
+		return load
+	}
+	return newWorkload(state, cfg.Clients)
+}
+
 // execute runs the workload and the fault, then evaluates the clients' histories.
 func (cfg Config) execute(ctx context.Context, env *Env, endpoint *RunningEndpoint, state *runState) (*Report, error) {
-	if cfg.Fault.writersOnly {
-		cfg.Clients = 1 // the writers are the first group
-	}
-	load := newWorkload(state, cfg.Clients)
+	load := cfg.newWorkload(env, endpoint, state)
 	if cfg.Fault.expiringKeys {
 		load.add(newExpiryClient(load.newClient("expiry")))
 	}

@@ -42,9 +42,10 @@ type client struct {
 	*runState
 	history
 	name         string
-	conn         *respclient.Conn // nil while disconnected
-	onConnect    func() bool      // sets up the session on a new connection
-	needsBackoff bool             // the last connection failed, so wait before dialing again
+	conn         *respclient.Conn                        // nil while disconnected
+	ownDial      func(context.Context) (net.Conn, error) // replaces dial unless it is nil
+	onConnect    func() bool                             // sets up the session on a new connection
+	needsBackoff bool                                    // the last connection failed, so wait before dialing again
 
 	warmOnce sync.Once
 	warm     chan struct{} // closed after the first correct reply
@@ -88,7 +89,11 @@ func (c *client) ensureConn() bool {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), c.replyTimeout)
 	defer cancel()
-	nc, err := c.dial(ctx)
+	dial := c.dial
+	if c.ownDial != nil {
+		dial = c.ownDial
+	}
+	nc, err := dial(ctx)
 	c.needsBackoff = true
 	if err != nil {
 		c.refused++

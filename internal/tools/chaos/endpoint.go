@@ -30,7 +30,14 @@ type RunningEndpoint struct {
 	Status     func(context.Context) (*health.Status, error)
 	Switchover func(context.Context) error // runs holdfast switchover
 
-	extraAddrs []string // of further instances, over which a run spreads its clients
+	// These are nil unless the endpoint is holdfast.
+	startSwitchover func(flags ...string) (*rig.Process, error)
+	startAnother    func(*Env) (*RunningEndpoint, error) // starts an instance that the caller must stop
+	others          []*RunningEndpoint                   // further instances, over which a run spreads its clients
+}
+
+func (e *RunningEndpoint) instances() []*RunningEndpoint {
+	return append([]*RunningEndpoint{e}, e.others...)
 }
 
 // Start starts the endpoint and waits until it replies to PING.
@@ -47,10 +54,10 @@ func (e Endpoint) start(ctx context.Context, env *Env, log io.Writer) (*RunningE
 	if endpoint.Process != nil {
 		await = endpoint.Process.Await
 	}
-	for _, addr := range append([]string{endpoint.Addr}, endpoint.extraAddrs...) {
-		if err := await(ctx, func() error { return ping(ctx, env.clientHost(), addr) }); err != nil {
+	for _, instance := range endpoint.instances() {
+		if err := await(ctx, func() error { return ping(ctx, env.clientHost(), instance.Addr) }); err != nil {
 			endpoint.Stop()
-			return nil, fmt.Errorf("endpoint %s: %w", addr, err)
+			return nil, fmt.Errorf("endpoint %s: %w", instance.Addr, err)
 		}
 	}
 	return endpoint, nil

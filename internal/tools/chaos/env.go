@@ -72,12 +72,17 @@ func setUpRestrictedUser(_ context.Context, env *Env) error {
 
 // setUpSentinelBalancer puts all Sentinels behind one round-robin address.
 func setUpSentinelBalancer(ctx context.Context, env *Env) error {
+	addr, err := env.startRelay(ctx, env.endpointSentinels, func(c net.Conn) net.Conn { return c })
+	env.endpointSentinels = []string{addr}
+	return err
+}
+
+// startRelay returns an address whose clients are wrapped and relayed to each target in turn, until tearDown.
+func (env *Env) startRelay(ctx context.Context, targets []string, wrap func(net.Conn) net.Conn) (string, error) {
 	l, err := env.Endpoint().Listen("tcp", net.JoinHostPort(env.Endpoint().Addr(), "0"))
 	if err != nil {
-		return err
+		return "", err
 	}
-	sentinels := env.endpointSentinels
-	env.endpointSentinels = []string{l.Addr().String()}
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	env.cleanups = append(env.cleanups, func() { cancel(); l.Close(); wg.Wait() })
@@ -87,10 +92,10 @@ func setUpSentinelBalancer(ctx context.Context, env *Env) error {
 			if err != nil {
 				return
 			}
-			wg.Go(func() { env.relayTo(ctx, client, sentinels[i%len(sentinels)]) })
+			wg.Go(func() { env.relayTo(ctx, wrap(client), targets[i%len(targets)]) })
 		}
 	})
-	return nil
+	return l.Addr().String(), nil
 }
 
 // relayTo relays client to the given address until either side closes or ctx is done.

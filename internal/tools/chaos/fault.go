@@ -62,7 +62,6 @@ type Fault struct {
 
 	downAfter    time.Duration // the Sentinels' down-after-milliseconds; 0 means 1 s
 	maxInterval  time.Duration // between the rounds of a fault that is repeated; see repeat.go
-	lagging      bool          // the replicas lag
 	writersOnly  bool          // the other kinds of clients are left out
 	directWriter bool          // an additional client bypasses the endpoint
 	serverArgs   []string      // extra arguments for the data nodes
@@ -71,6 +70,9 @@ type Fault struct {
 	sentinelConf []string                          // extra lines for the Sentinels' configuration
 	setUp        func(context.Context, *Env) error // optional; runs before the endpoint starts
 	inject       func(context.Context, *injector) error
+
+	lag           func() time.Duration // returns the lag of one replica; nil means none
+	writersOnEach bool                 // each holdfast has every kind of writer, and no other clients
 }
 
 // HasRounds reports whether a run injects the fault Variant.Failovers times.
@@ -112,6 +114,15 @@ var Faults = []Fault{
 		setUp: setUpVIP, inject: injectQuorumLoss},
 	{Name: "switchovers", Title: "switchovers in a row, while keys expire", Strict: true, HoldfastOnly: true, MaxPause: 1500 * time.Millisecond,
 		expiringKeys: true, inject: injectSwitchovers},
+	withLaggingSwitchover(Fault{Name: "switchovers-lag", Title: "switchovers by three holdfasts in turn, replicas 300 ms behind", inject: injectLaggingSwitchovers}, 3),
+	initiatorKill{step: "lease:"}.fault("kill-lease"),
+	initiatorKill{step: "fenced:"}.fault("kill-fenced"),
+	initiatorKill{step: "drained:"}.fault("kill-drained"),
+	initiatorKill{step: "paused:"}.fault("kill-paused"),
+	initiatorKill{step: "replicated:"}.fault("kill-replicated"),
+	initiatorKill{step: "sent SENTINEL FAILOVER", failsOver: true}.fault("kill-sent"),
+	initiatorKill{step: "demoted:", failsOver: true}.fault("kill-demoted"),
+	initiatorKill{step: "commands were held", failsOver: true}.fault("kill-serving"),
 	{Name: "large", Title: "switchover with 2 GB and acknowledge: 1", Strict: true, HoldfastOnly: true, OnRequest: true, MaxFollowDelay: 3 * time.Second,
 		downAfter: sentinelDefaultDownAfter, serverArgs: []string{"--enable-debug-command", "local"}, holdfast: holdfastSettings{acknowledge: "1"},
 		expiringKeys: true, setUp: setUpLargeDataSet, inject: injectMeasuredSwitchover},

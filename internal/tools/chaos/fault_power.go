@@ -11,7 +11,7 @@ import (
 func powerFailure(name, acknowledge string) Fault {
 	return Fault{Name: name, Title: "master killed or frozen, replicas 20 to 50 ms behind, acknowledge: " + acknowledge,
 		HoldfastOnly: true, OnRequest: true, NeedsTwoReplicas: true, MustLose: acknowledge == "master", Confirmed: acknowledge != "master",
-		lagging: true, writersOnly: true, holdfast: holdfastSettings{acknowledge: acknowledge}, inject: injectPowerFailure}
+		lag: randomLag, writersOnly: true, holdfast: holdfastSettings{acknowledge: acknowledge}, inject: injectPowerFailure}
 }
 
 func randomLag() time.Duration { return 20*time.Millisecond + rand.N(30*time.Millisecond) }

@@ -19,7 +19,7 @@ func injectSwitchover(ctx context.Context, inj *injector) error {
 	if err != nil {
 		return err
 	}
-	if err := inj.switchover(ctx, old); err != nil {
+	if err := inj.switchover(ctx, inj.endpoint, old); err != nil {
 		return err
 	}
 	_, err = inj.awaitNewMaster(ctx, old)
@@ -27,12 +27,12 @@ func injectSwitchover(ctx context.Context, inj *injector) error {
 }
 
 // switchover runs holdfast switchover and waits for it to exit.
-func (inj *injector) switchover(ctx context.Context, old *redistest.Node) error {
-	if inj.endpoint.Switchover == nil {
+func (inj *injector) switchover(ctx context.Context, via *RunningEndpoint, old *redistest.Node) error {
+	if via.Switchover == nil {
 		return errors.New("this endpoint does not support switchover")
 	}
-	inj.recordEvent("requested a switchover from %s", old.Name)
-	if err := inj.endpoint.Switchover(ctx); err != nil {
+	inj.recordEvent("requested a switchover from %s through %s", old.Name, via.Addr)
+	if err := via.Switchover(ctx); err != nil {
 		return err
 	}
 	inj.recordEvent("the endpoint reported that the switchover succeeded")
@@ -48,9 +48,13 @@ func injectSwitchovers(ctx context.Context, inj *injector) error {
 	return nil
 }
 
-// injectMeasuredSwitchover performs a switchover as soon as all replicas are in sync. It counts
-// the full copies, and measures how long the other nodes take to follow the new master.
 func injectMeasuredSwitchover(ctx context.Context, inj *injector) error {
+	return inj.measureSwitchover(ctx, inj.endpoint)
+}
+
+// measureSwitchover performs a switchover as soon as all replicas are in sync. It counts
+// the full copies, and measures how long the other nodes take to follow the new master.
+func (inj *injector) measureSwitchover(ctx context.Context, via *RunningEndpoint) error {
 	old, err := inj.awaitRecovery(ctx)
 	if err != nil {
 		return err
@@ -70,7 +74,7 @@ func injectMeasuredSwitchover(ctx context.Context, inj *injector) error {
 		followErr = inj.awaitFollowers(followCtx, old)
 		followedAt = inj.elapsed()
 	})
-	if err = inj.switchover(ctx, old); err != nil {
+	if err = inj.switchover(ctx, via, old); err != nil {
 		cancel()
 	}
 	following.Wait()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -55,7 +56,7 @@ func (h holdfastLauncher) startInstances(env *Env, log io.Writer) (*RunningEndpo
 		}
 		stop := first.Stop
 		first.Stop = func() { next.Stop(); stop() }
-		first.extraAddrs = append(first.extraAddrs, next.Addr)
+		first.others = append(first.others, next)
 	}
 	return first, nil
 }
@@ -95,6 +96,10 @@ func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (
 			_, err := p.RunCommand(ctx, switchover...)
 			return err
 		},
+		startSwitchover: func(flags ...string) (*rig.Process, error) {
+			return p.StartCommand(slices.Concat(switchover, flags)...)
+		},
+		startAnother: func(env *Env) (*RunningEndpoint, error) { return h.start(env, host, log) },
 	}, nil
 }
 

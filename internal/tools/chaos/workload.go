@@ -3,6 +3,7 @@ package chaos
 import (
 	"context"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -55,6 +56,18 @@ func (load *workload) addWriters() {
 	for range 8 {
 		load.add(newWriter(load.newClient("writer")))
 	}
+}
+
+// addWritersOfEachKind adds clients that write in different ways, and all connect with dial.
+func (load *workload) addWritersOfEachKind(dial func(context.Context) (net.Conn, error)) {
+	client := func(kind string) *client {
+		c := load.newClient(kind)
+		c.ownDial = dial
+		return c
+	}
+	watcher := client("increment")
+	load.add(newWriter(client("writer")), newWriter(client("writer")), newPipeliner(client("pipeliner")), newScriptClient(client("script")),
+		newTransferClient(client("transfer")), newIncrementer(watcher, &sharedCounter{key: "counter:" + watcher.name}))
 }
 
 func (load *workload) addReaders() {

@@ -52,7 +52,7 @@ var endpoints = []string{"holdfast", "direct", "naive", "haproxy", "haproxy-majo
 
 func main() {
 	var o options
-	flag.StringVar(&o.faults, "faults", "all", "comma-separated faults to run: "+strings.Join(faultNames(), ","))
+	flag.StringVar(&o.faults, "faults", "all", "comma-separated faults to run, or patterns such as kill-*: "+strings.Join(faultNames(), ","))
 	flag.IntVar(&o.runs, "runs", 3, "number of runs for each fault and setting")
 	flag.IntVar(&o.clients, "clients", chaos.DefaultClients, "minimum number of clients")
 	flag.StringVar(&o.endpoint, "endpoint", "holdfast", "what the clients connect to: "+strings.Join(endpoints, ", "))
@@ -62,7 +62,7 @@ func main() {
 	flag.StringVar(&o.acknowledge, "acknowledge", "", "the listener's acknowledge setting: master, a number of replicas, or all (default: holdfast's default)")
 	flag.StringVar(&o.release, "release", "confirmed", "holdfast's failover.release: confirmed, promoted, or both, comma-separated")
 	flag.IntVar(&o.variant.Nodes, "nodes", 0, "number of data nodes: 2 or 3 (default 3)")
-	flag.IntVar(&o.variant.Switchovers, "switchovers", 0, fmt.Sprintf("number of switchovers in one run of the fault switchovers (default %d)", chaos.DefaultSwitchovers))
+	flag.IntVar(&o.variant.Switchovers, "switchovers", 0, fmt.Sprintf("number of switchovers in one run of the faults switchovers and switchovers-lag (default %d)", chaos.DefaultSwitchovers))
 	flag.IntVar(&o.variant.Failovers, "failovers", 0, fmt.Sprintf("number of failovers in one run of the fault failovers (default %d, about 80 minutes)", chaos.DefaultFailovers))
 	flag.BoolVar(&o.variant.LateDemotion, "late-demotion", false, "run holdfast switchover with --late-demotion")
 	flag.StringVar(&o.variant.OnCrash, "on-crash", "", "holdfast's failover.on_crash: wait or request (default: depends on the fault)")
@@ -140,14 +140,19 @@ func (o options) selectedFaults() ([]chaos.Fault, error) {
 	}
 	var faults []chaos.Fault
 	for name := range strings.SplitSeq(o.faults, ",") {
-		i := slices.IndexFunc(chaos.Faults, func(f chaos.Fault) bool { return f.Name == name })
-		if i < 0 {
+		matching := slices.DeleteFunc(slices.Clone(chaos.Faults), func(f chaos.Fault) bool {
+			matches, _ := filepath.Match(name, f.Name) // an invalid pattern matches nothing
+			return !matches
+		})
+		if len(matching) == 0 {
 			return nil, fmt.Errorf("%w: unknown fault %q; choose from %s", errUsage, name, strings.Join(faultNames(), ", "))
 		}
-		if err := o.checkApplies(chaos.Faults[i]); err != nil {
-			return nil, err
+		for _, f := range matching {
+			if err := o.checkApplies(f); err != nil {
+				return nil, err
+			}
 		}
-		faults = append(faults, chaos.Faults[i])
+		faults = append(faults, matching...)
 	}
 	return faults, nil
 }
@@ -253,7 +258,7 @@ const runTimeout, switchoverTimeout, roundTimeout = 5 * time.Minute, 20 * time.S
 
 // runAndRecord performs one run, prints its outcome and returns its record.
 func (o options) runAndRecord(ctx context.Context, f chaos.Fault, s chaos.Setting, run int) chaos.Record {
-	if f.Name != "switchovers" {
+	if !strings.HasPrefix(f.Name, "switchovers") {
 		s.Switchovers = 0 // the table would show it
 	}
 	if s.Failovers = cmp.Or(s.Failovers, chaos.DefaultFailovers); !f.HasRounds() {
