@@ -154,6 +154,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The Sentinels aborted a failover"
+      - alert: HoldfastFailoverUnsafe
+        expr: holdfast_trouble{id="failover-unsafe"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: The Sentinels could promote a hidden replica that lacks writes, so holdfast refuses a switchover"
       - alert: HoldfastHoldShort
         expr: holdfast_trouble{id="hold-short"} > 0
         for: 5m

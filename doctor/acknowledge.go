@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"holdfast/config"
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -82,7 +83,7 @@ func tryAckCommands(c *node.Conn, confirmsReads, serving bool) error {
 // isLastingRefusal reports whether err lasts until an operator changes a login, a right or the name
 // of a command.
 func isLastingRefusal(err error) bool {
-	return node.Refused(err) && (isForbidden(err) || node.LoginRefused(err) || isUnknownToNode(err) ||
+	return node.Refused(err) && (rights.IsForbidden(err) || node.LoginRefused(err) || isUnknownToNode(err) ||
 		strings.HasPrefix(err.Error(), "ERR AUTH") || strings.HasPrefix(err.Error(), "ERR Client sent AUTH"))
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -148,6 +149,9 @@ func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Conf
 				checkFailoverRight(l, cfg.Sentinel, c, master, s.Address)
 			}
 			_, err := c.Do("SENTINEL", "CKQUORUM", master)
+			if err == nil && cfg.Failover.OnCrash != config.OnCrashRequest {
+				err = rights.CheckFailover(c)
+			}
 			return err
 		})
 		if node.Refused(err) && strings.Contains(err.Error(), "holdfast's Sentinel endpoint") && !l.has("sentinel-is-holdfast", s.Address) {

@@ -43,6 +43,10 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 		l.add("data-lost", traffic.Name, m.View.Master, "master %s restarted with an older or empty data set (%s since holdfast started); restore a backup if you need the lost data", traffic.Name, plural.Count(m.Losses, "time"))
 	}
 	for _, trouble := range m.Troubles {
+		if trouble.Kind == "failover-unsafe" {
+			s.reportUnsafeFailover(l, m, trouble)
+			continue
+		}
 		l.add(ID(trouble.Kind), traffic.Name, trouble.About, "master %s: %s", traffic.Name, trouble.Text)
 	}
 	checkClients(l, m, traffic)
@@ -268,9 +272,6 @@ func countLinkedReplicas(m sentinel.MasterStats) (total, unlisted int) {
 	return total, total - listed
 }
 
-// maxLagBytes is the most replication lag that a replica can make up while clients are held.
-const maxLagBytes = 64 << 20
-
 // currentAddress detects a stale Sentinel entry. It returns the address under which the same node
 // is now known, or "" if there is none.
 func currentAddress(m sentinel.MasterStats, r sentinel.Replica) string {
@@ -322,13 +323,13 @@ func (s Snapshot) checkReplica(l *troubleList, m sentinel.MasterStats, r sentine
 		}
 		l.add("replica-unlinked", name, r.Address, "replica %s of %s is not linked to the master; see the replica's log for the cause", r.Address, name).
 			withCommand("%s INFO replication", s.nodeCLI(m).at(r.Address))
-	case r.Lag > maxLagBytes:
-		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind, so a failover to it would lose that data", r.Address, name, maxLagBytes>>20)
+	case r.Lag > replicalimit.Lag:
+		l.add("replica-lagging", name, r.Address, "replica %s of %s is more than %d MiB behind, so a failover to it would lose that data", r.Address, name, replicalimit.Lag>>20)
 	}
 }
 
 func addReplicaSyncing(l *troubleList, master, addr, reason string) {
-	l.add("replica-syncing", master, addr, "replica %s of %s %s and cannot be promoted until it has finished", addr, master, reason)
+	l.add("replica-syncing", master, addr, "replica %s of %s %s and cannot take over until it has finished", addr, master, reason)
 }
 
 // findNode returns the poll result for addr, or a zero Node if it was not polled.

@@ -137,7 +137,7 @@ func TestFormerMasterIsReportedAsSyncing(t *testing.T) {
 		Replicas: []sentinel.Replica{{Address: "b:1", Role: "master", Sync: "wait_bgsave"}, {Address: "c:1", Role: "master", Sync: "online"}},
 	}}}, Proxy: proxy.Stats{Masters: []proxy.MasterStats{{Name: "mymaster"}}}}
 	for id, want := range map[ID]string{
-		"replica-syncing": "replica b:1 of mymaster is copying the whole data set and cannot be promoted until it has finished",
+		"replica-syncing": "replica b:1 of mymaster is copying the whole data set and cannot take over until it has finished",
 		"replica-lagging": "replica c:1 of mymaster has not acknowledged replication for several seconds; check whether it hangs, and its network link to the master",
 	} {
 		if troubles := s.Troubles(); !slices.ContainsFunc(troubles, func(t Trouble) bool { return t.ID == id && t.Text == want }) {

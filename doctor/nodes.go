@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/replicalimit"
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -166,8 +167,8 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 	if n.users == nil && p.authPassthrough[name] && (err == nil || node.Refused(err)) {
 		n.AuthOptional, n.ViaLoopback = p.tryWithoutLogin(ctx, addr)
 	}
-	if password, ok := n.Settings["masterauth"]; ok {
-		n.masterauth = &config.Login{Username: n.Settings["masteruser"], Password: config.Secret(password)}
+	if login, ok := rights.ReplicaLogin(n.Settings); ok {
+		n.masterauth = &login
 		delete(n.Settings, "masterauth")
 	}
 	return n
@@ -252,18 +253,8 @@ func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 // masterauthError logs in to a node as a replica would. It returns why the login was rejected, or
 // "".
 func (p *NodePoller) masterauthError(ctx context.Context, addr string, login config.Login) string {
-	err := p.servers.WithConn(ctx, addr, login, p.timeout, func(c *node.Conn) error {
-		if login.Username != "" || login.Password == "" {
-			return nil
-		}
-		_, err := c.Do("AUTH", string(login.Password)) // unlike HELLO, AUTH fails if the node has no password
-		return err
-	})
-	switch {
-	case err == nil || !node.Refused(err):
-		return ""
-	case login.Password == "":
-		return "masterauth is not set"
+	if err := rights.CheckReplicaLogin(ctx, p.servers, addr, login, p.timeout); node.Refused(err) {
+		return err.Error()
 	}
-	return err.Error()
+	return ""
 }

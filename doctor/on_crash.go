@@ -3,13 +3,13 @@ package doctor
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -95,7 +95,7 @@ func (p *NodePoller) checkLeaseRights(ctx context.Context, l *troubleList, n Nod
 		}
 		return nil
 	})
-	if isForbidden(err) {
+	if rights.IsForbidden(err) {
 		l.add("request-forbidden", n.Master, n.Address, "holdfast could not request a failover of %s (failover.on_crash: request) while %s is a replica, because that node refuses a command (%v); "+
 			"holdfast's login (redis.username, redis.password) needs +info +multi +exec +pubsub|numsub +subscribe &%s", n.Master, n.Address, err, leaseChannel)
 	} else if missing := p.missingRestartRights(ctx, n); len(missing) > 0 {
@@ -113,7 +113,7 @@ func (p *NodePoller) missingRestartRights(ctx context.Context, n Node) (missing 
 		for _, need := range []struct{ right, command string }{
 			{"+client|pause", "CLIENT PAUSE 0"}, {"+client|kill", "CLIENT KILL TYPE normal"}, {"+replicaof", "REPLICAOF NO ONE"}, {"+config|rewrite", "CONFIG REWRITE"},
 		} {
-			if _, err := c.Do(strings.Fields(need.command)...); isForbidden(err) {
+			if _, err := c.Do(strings.Fields(need.command)...); rights.IsForbidden(err) {
 				missing = append(missing, need.right)
 			}
 		}
@@ -122,18 +122,11 @@ func (p *NodePoller) missingRestartRights(ctx context.Context, n Node) (missing 
 	return missing
 }
 
-// checkFailoverRight checks that holdfast's user may send SENTINEL FAILOVER on c. It names a master
-// that does not exist, which Sentinel looks up only after it has checked the ACL.
+// checkFailoverRight checks that holdfast's user may send SENTINEL FAILOVER on c.
 func checkFailoverRight(l *troubleList, cfg config.Sentinel, c *node.Conn, master, addr string) {
-	if _, err := c.Do("SENTINEL", "FAILOVER", "holdfast-doctor-"+rand.Text()); isForbidden(err) {
+	if err := rights.CheckFailover(c); rights.IsForbidden(err) {
 		trouble := l.add("request-forbidden", master, addr, "Sentinel %s: user %s may not request a failover (%v), which failover.on_crash: request needs; grant it as a user that may run ACL SETUSER",
 			addr, cmp.Or(cfg.Username, "default"), err)
 		suggestSwitchoverRights(trouble, cfg, addr)
 	}
-}
-
-// isForbidden reports whether err says that the login may not run a command. For EXEC, NOPERM comes
-// after EXECABORT.
-func isForbidden(err error) bool {
-	return node.Refused(err) && (strings.Contains(err.Error(), "NOPERM") || strings.Contains(err.Error(), "NOAUTH"))
 }

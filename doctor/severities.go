@@ -29,6 +29,7 @@ var severities = map[ID]Severity{
 	"login-refused":        Warning,
 	"promotion-impossible": Warning,
 	"promotion-forbidden":  Warning,
+	"failover-unsafe":      Warning,
 	"master-stuck":         Critical,
 	"failover-abandoned":   Warning,
 	"detection-slow":       Info,

@@ -71,6 +71,6 @@
 //	registry.go          the list of Sentinels
 //	replica_selector.go  chooses one of View.Replicas for role: replica, even one without a link;
 //	                     replica_fitness.go checks its data, also for each new connection
-//	switchover.go        a planned failover; switchover_checks.go reads the table
-//	request.go           asks for a failover after a crash; machine/request_checks.go decides when
+//	switchover.go        a planned failover; machine/preflight.go says whether it is safe
+//	request.go           asks for a failover after a crash; the same preflight decides when
 package sentinel

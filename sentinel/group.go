@@ -214,7 +214,9 @@ func (g *Group) Stats() Stats {
 		s.Sentinels = append(s.Sentinels, w.stats())
 	}
 	for _, name := range g.names {
-		m := g.trackers[name].snapshot.Load().MasterStats
+		st := g.trackers[name].snapshot.Load()
+		m := st.MasterStats
+		m.Troubles = slices.Concat(m.Troubles, st.UnsafeFailover())
 		m.Unheard = g.trackers[name].catchUpTimeouts.Load()
 		if r := g.requesters[name]; r != nil {
 			r.fillStats(&m)

@@ -122,7 +122,7 @@ func (r *requester) request(ctx context.Context, f machine.Failure) error {
 }
 
 // check queries the nodes and the Sentinels, and decides whether a failover is safe now.
-func (r *requester) check(ctx context.Context, f machine.Failure) (plan machine.RequestPlan, checkedAt time.Time, err error) {
+func (r *requester) check(ctx context.Context, f machine.Failure) (plan machine.Plan, checkedAt time.Time, err error) {
 	startedAt := time.Now()
 	state := machine.ClusterState{Nodes: r.probeNodes(ctx, f)}
 	checkedAt = startedAt.Add(min(time.Since(startedAt), r.t.prober.timeout)) // any more is a stall
@@ -131,7 +131,7 @@ func (r *requester) check(ctx context.Context, f machine.Failure) (plan machine.
 	}
 	state.Sentinels = r.t.pollSentinels(ctx) // last, to see a failover that has just begun
 	state.Table, state.Now = r.t.snapshot.Load().Nodes, time.Now()
-	plan, err = f.Plan(state)
+	plan, err = f.Preflight(state)
 	return plan, checkedAt, err
 }
 

@@ -15,6 +15,7 @@ import (
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
+	"holdfast/node"
 )
 
 const sharedName = "localhost:1"
@@ -84,7 +85,11 @@ func TestCommandsGoToThePolledSentinelBehindSharedName(t *testing.T) {
 			f.awaitServing(c.master.Addr())
 			f.awaitSubscribed(2)
 			for range 4 {
-				if err := f.group.sendToSentinel(t.Context(), sharedName, "SENTINEL", "FAILOVER", "mymaster"); err != nil {
+				failOver := func(c *node.Conn) error {
+					_, err := c.Do("SENTINEL", "FAILOVER", "mymaster")
+					return err
+				}
+				if err := f.group.withSentinel(t.Context(), sharedName, failOver); err != nil {
 					t.Fatal(err)
 				}
 			}

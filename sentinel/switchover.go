@@ -25,7 +25,6 @@ const (
 	queryTimeout       = time.Second            // for one request to a node or a Sentinel
 	restoreTimeout     = 5 * time.Second        // for restoring a setting on a node, or demoting the old master
 	retryInterval      = 100 * time.Millisecond
-	maxSwitchoverLag   = 64 << 20 // bytes by which a replica may trail the master before the fence
 )
 
 // Switchover describes a planned failover. Drain and Say are called on the goroutine that runs it.
@@ -161,6 +160,9 @@ func (s *switchover) run(ctx context.Context) error {
 		if err := s.preferTarget(ctx); err != nil {
 			return err
 		}
+	}
+	if err := s.recheck(ctx); err != nil {
+		return err
 	}
 	s.undo = append(s.undo, s.t.unfence)
 	if err := s.fence(ctx); err != nil {

@@ -14,13 +14,20 @@ func TestResetSentinelMustFindPeersBeforeSwitchover(t *testing.T) {
 	cluster := newMockCluster(t, 3)
 	cluster.addReplica(t, nil)
 	s, reset := newTestSwitchover(t, cluster, cluster.master.Addr()), cluster.sentinels[0]
-	if n := countUndiscovered(s.t.snapshot.Load(), reset.Addr()); n != 0 {
-		t.Fatalf("%d undiscovered before the reset", n)
+	s.via = reset.Addr()
+	pending := func() string {
+		_, plan, err := s.awaitPreflight(t.Context(), false)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return plan.Pending
+	}
+	if got := pending(); got != "" {
+		t.Fatalf("before the reset, waiting for %s", got)
 	}
 	reset.Update(func(st *redistest.SentinelState) { st.Masters["mymaster"].Sentinels = nil })
-	s.t.pollSentinels(t.Context())
-	if n := countUndiscovered(s.t.snapshot.Load(), reset.Addr()); n != 1 {
-		t.Errorf("%d undiscovered after the reset, want the one peer that a quorum needs", n)
+	if got := pending(); !strings.Contains(got, "to discover") {
+		t.Errorf("after the reset, waiting for %q, want the one peer that a quorum needs", got)
 	}
 }
 

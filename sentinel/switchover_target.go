@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"holdfast/sentinel/internal/machine"
 )
@@ -26,23 +27,28 @@ func matchesAddr(addr, name string) bool {
 }
 
 // checkTarget finds the requested replica among the candidates and checks that it can be preferred.
-func (s *switchover) checkTarget() error {
+func (s *switchover) checkTarget(plan machine.Plan) error {
 	if s.To == "" {
 		return nil
 	}
-	var eligible []string
-	for _, r := range s.candidates {
+	var eligible, matches []string
+	for _, r := range plan.Candidates {
+		if plan.Refused[r.Addr] != "" {
+			continue
+		}
 		eligible = append(eligible, r.Addr)
-		if matchesAddr(r.Addr, s.To) || slices.ContainsFunc(s.g.resolver.Aliases(r.Addr), func(alias string) bool { return matchesAddr(alias, s.To) }) {
-			if s.target != "" {
-				return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, s.target, r.Addr)
-			}
-			s.target = r.Addr
+		names := append([]string{r.Addr, r.Announced}, s.g.resolver.Aliases(r.Addr)...)
+		if r.Addr == s.target || s.target == "" && slices.ContainsFunc(names, func(name string) bool { return matchesAddr(name, s.To) }) {
+			matches = append(matches, r.Addr)
 		}
 	}
-	if s.target == "" {
+	switch {
+	case len(matches) == 0:
 		return fmt.Errorf("%s is not a replica that can take over; eligible replicas: %s", s.To, strings.Join(eligible, ", "))
+	case len(matches) > 1:
+		return fmt.Errorf("%s matches both %s and %s; specify the port", s.To, matches[0], matches[1])
 	}
+	s.target = matches[0]
 	if lowest, replicaAddr := s.lowestOtherPriority(); lowest <= targetPriority {
 		return fmt.Errorf("cannot make Sentinel prefer %s: %s already has %s %d, the best possible; set that to 2 or more", s.target, replicaAddr, prioritySetting, lowest)
 	}
@@ -53,7 +59,11 @@ func (s *switchover) checkTarget() error {
 // that has it.
 func (s *switchover) lowestOtherPriority() (lowest int, replicaAddr string) {
 	lowest = machine.DefaultPriority + 1
-	for _, r := range s.oldView.Replicas() {
+	replicas := slices.Clone(s.oldView.Replicas()) // as the Sentinels know them
+	for _, c := range s.candidates {
+		replicas = append(replicas, Replica{Address: c.Addr, Priority: c.Priority})
+	}
+	for _, r := range replicas {
 		if r.Address != s.target && r.Priority != 0 && r.Priority < lowest {
 			lowest, replicaAddr = r.Priority, r.Address
 		}
@@ -74,9 +84,9 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, sentinelRefreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, machine.InfoRefreshTime+queryTimeout)
 	defer cancel()
-	for s.priorityAtSentinel() != targetPriority {
+	for setAt := time.Now(); !s.isTargetPreferred(setAt); {
 		if v := s.t.View(); v != s.oldView { // a request after a crash needs the lease
 			return fmt.Errorf("master %s is no longer available: %s", s.oldView.Master, v.Reason)
 		}
@@ -88,15 +98,16 @@ func (s *switchover) preferTarget(ctx context.Context) error {
 	return nil
 }
 
-// priorityAtSentinel returns the target's priority as known to the Sentinel that will run the
-// failover.
-func (s *switchover) priorityAtSentinel() int {
+// isTargetPreferred reports whether the Sentinel that will run the failover knows the priority that the
+// target has had since setAt. It does not show that for a hidden replica, so then only time tells.
+func (s *switchover) isTargetPreferred(setAt time.Time) bool {
 	for _, n := range s.t.snapshot.Load().Nodes {
 		if listing, listed := n.ListingOf(s.via); listed && n.Address == s.target {
-			return listing.Priority
+			return listing.Priority == targetPriority
 		}
 	}
-	return 0
+	hidden := slices.ContainsFunc(s.candidates, func(c machine.Probe) bool { return c.Addr == s.target && c.Hidden })
+	return hidden && time.Since(setAt) >= machine.InfoRefreshTime
 }
 
 // restorePriority restores the target's priority, unless it has been changed by someone else. A

@@ -95,16 +95,15 @@ func TestSwitchoverWaitsForSentinelWithStaleRole(t *testing.T) {
 	replica, stale := cluster.addReplica(t, nil), cluster.sentinels[2]
 	listReplica(stale, replica, map[string]string{"role-reported": "master"})
 	s := newTestSwitchover(t, cluster, cluster.master.Addr())
-	s.candidates, s.DryRun = []machine.Probe{{Addr: replica}}, true
-	if err := s.awaitRolesRefreshed(t.Context()); !strings.Contains(fmt.Sprint(err), stale.Addr()+" still considers "+replica) {
-		t.Errorf("dry run returned %v, want an error about the stale role", err)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	s.DryRun, s.Say = true, func(string) { cancel() }
+	if err := s.check(ctx); !strings.Contains(fmt.Sprint(err), stale.Addr()+" still considers "+replica) {
+		t.Errorf("a dry run that cannot wait returned %v, want an error about the stale role", err)
 	}
 	s.DryRun, s.Say = false, func(string) { listReplica(stale, replica, nil) }
-	if err := s.awaitRolesRefreshed(t.Context()); err != nil {
+	if err := s.check(t.Context()); err != nil {
 		t.Error(err)
-	}
-	if sentinel, _ := s.findStaleRole(); sentinel != "" {
-		t.Errorf("Sentinel %s still has a stale role", sentinel)
 	}
 }
 

@@ -7,6 +7,8 @@ const (
 	Listed = 1000
 	// Examined limits the replicas that are queried, checked or shown.
 	Examined = 100
+	// Lag limits the bytes that a replica is expected to make up while clients are held.
+	Lag = 64 << 20
 )
 
 // First returns the replicas to examine.

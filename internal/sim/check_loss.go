@@ -218,9 +218,6 @@ func (w *world) judgeFence(l loss, f *failover) verdict {
 // judgeSwitchoverLoss has no exemption, because the switchover has reported success or has itself
 // caused the loss.
 func (w *world) judgeSwitchoverLoss(l loss, f *failover, r *request) verdict {
-	if !f.New.Announced() {
-		return knownAs("switchover-ignores-hidden-replica")
-	}
 	if l.cmd.client.tunnel() && l.cmd.client.holdfast == r.by.owner && r.switchover != nil && l.write.at >= r.switchover.startedAt {
 		return knownAs("switchover-ignores-tunnels")
 	}

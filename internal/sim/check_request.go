@@ -27,7 +27,7 @@ type request struct {
 
 // onConnWrite records what a process writes outside its loops.
 func (w *world) onConnWrite(p *process, s *simnet.Socket, text string) {
-	if strings.Contains(text, "\r\nFAILOVER\r\n") {
+	if strings.Contains(text, "\r\nFAILOVER\r\n") && !strings.Contains(text, "\r\nholdfast-check-") { // a test of the right names no monitored master
 		r := &request{by: p, from: s.LocalAddr(), at: w.net.Now()}
 		w.net.Logf(p.name, "sends SENTINEL FAILOVER to %v", s.RemoteAddr())
 		if w.sentRequests = append(w.sentRequests, r); p.switchover != nil && !p.switchover.asked {

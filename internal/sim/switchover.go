@@ -119,8 +119,7 @@ func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
 		p.owner.missedSentinel(f.Leader, s.startedAt) || promoted.was(s.startedAt, isSilent) ||
 		!promoted.followed(old, s.startedAt, f.electedAt, never) || w.wasCut(promoted.Host, old.Host, s.startedAt, never)
 	return exemptAs("switchover-interrupted").when(interrupted).
-		or(knownAs("switchover-with-lag-needs-copy").when(promoted.wasBetween(s.startedAt, f.promotion(), func(c condition) bool { return c.delay > ms }))).
-		or(knownAs("switchover-ignores-hidden-replica").when(!promoted.Announced() || promoted.wasBetween(s.startedAt-probeTime, s.startedAt, func(c condition) bool { return c.master })))
+		or(knownAs("switchover-with-lag-needs-copy").when(promoted.wasBetween(s.startedAt, f.promotion(), func(c condition) bool { return c.delay > ms })))
 }
 
 // checkDemotionUndone checks that a switchover that has ended does not leave its demotion of the master

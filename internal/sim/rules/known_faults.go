@@ -7,7 +7,6 @@ var KnownFaults = []KnownFault{
 	{"switchover-ignores-other-holdfasts", 2, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
 	{"switchover-ignores-tunnels", 1, "TestSwitchoverKeepsWritesOfTunnel", "a switchover succeeds, and loses writes that were in flight in a tunnel"},
 	{"refused-command-outlives-client", 1, "TestRefusedPopOfDepartedClientIsDropped", "a pop is sent after its client has left, if a new or full master has refused it or a command before it"},
-	{"switchover-ignores-hidden-replica", 2, "TestSwitchoverWaitsForHiddenReplica", "a switchover to a hidden replica, or to the master of a moment ago, succeeds, but loses writes or causes a full copy"},
 	{"switchover-accepts-restarted-replica", 1, "TestSwitchoverFailsIfSelectedReplicaRestartsEmpty", "a switchover succeeds although the selected replica has restarted without its data"},
 	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
 	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},

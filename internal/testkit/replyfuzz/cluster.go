@@ -175,6 +175,9 @@ func (c *Cluster) sentinelReply(addr string, args []string, out chan string) str
 		other := map[string]string{Sentinel: Peer, Peer: Sentinel}[addr]
 		return array(list("ip 127.0.0.1 port %s runid id%s flags sentinel", other[len(other)-1:], other))
 	case "SENTINEL FAILOVER":
+		if args[len(args)-1] != "mymaster" {
+			return "-ERR No such master with that name\r\n"
+		}
 		c.promoteAt = time.Now().Add(200 * time.Millisecond)
 		c.publish("+new-epoch", "2")
 		c.publish("+try-failover", "master mymaster 127.0.0.1 1")

@@ -126,7 +126,7 @@ func (m *Machine) setCandidate(f *fence, candidate string) {
 		if m.now.Sub(f.createdAt) < minPromotionDelay {
 			f.promotableAt = m.now
 		}
-		f.staleSentinels = m.sentinelsWithStaleRole(candidate)
+		f.staleSentinels = m.tallySentinels().withStaleRole(candidate)
 		f.contested = f.contested || m.leader.id != "" && m.leader.id != f.leaderID && candidate != m.addr
 		for _, other := range m.fences {
 			if !other.expired && other.candidate != "" && other.candidate != candidate {
@@ -144,12 +144,12 @@ func (m *Machine) recordPromotionStart(leaderID, state string) {
 	}
 }
 
-// sentinelsWithStaleRole returns the Sentinels that still record replica as a master, its role
+// withStaleRole returns the Sentinels that still record replica as a master, its role
 // before the last failover. Sentinels refresh roles only every ten seconds. If such a Sentinel
 // refreshes between the replica's promotion and the announcement, it sees what looks like an old
 // master that has claimed the role for more than eight seconds, and demotes it immediately.
-func (m *Machine) sentinelsWithStaleRole(replica string) (sentinels []string) {
-	for _, r := range m.tallySentinels().Reachable {
+func (t Tally) withStaleRole(replica string) (sentinels []string) {
+	for _, r := range t.Reachable {
 		if slices.ContainsFunc(r.Replicas, func(listed Replica) bool {
 			return listed.Address == replica && listed.Role == "master" && !nodeinfo.ParseFlags(listed.Flags).Promoted
 		}) {
@@ -168,7 +168,7 @@ func (m *Machine) presumedStaleSentinels() []string {
 			return nil
 		}
 	}
-	return slices.DeleteFunc(m.sentinelsWithStaleRole(m.addr), func(via string) bool {
+	return slices.DeleteFunc(m.tallySentinels().withStaleRole(m.addr), func(via string) bool {
 		listed, _ := m.sentinels[via].report.replica(m.addr)
 		return IsDown(listed)
 	})

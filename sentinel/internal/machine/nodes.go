@@ -34,6 +34,8 @@ type Node struct {
 	settings Settings
 	isServer bool // it has shown a role or asked for a login, which a migration tool does not
 
+	promotableAt time.Time // when it last showed a replica-priority other than 0
+
 	Public     bool      // it is one of View.Replicas: neither hidden, nor known only from the past
 	unresolved bool      // Address is a name that holdfast cannot dial
 	changedAt  time.Time // when its link or process last changed, which outdates probe

@@ -88,4 +88,7 @@ func (n *Node) recordProbe(p Probe) {
 	if p.HasPriority {
 		n.settings.Priority, n.settings.HasPriority = p.Priority, true
 	}
+	if p.Priority != 0 {
+		n.promotableAt = p.FinishedAt
+	}
 }

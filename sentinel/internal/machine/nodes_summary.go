@@ -66,7 +66,7 @@ func (m *Machine) summarize(n *Node) Replica {
 // the Sentinels that list it.
 func (n *Node) sentinelVerdict() (flags, refused string) {
 	if len(n.Listings) == 0 {
-		return "slave", "is not known to the Sentinels yet"
+		return "slave", notKnown
 	}
 	down, disconnected := n.isDown(), n.mostListings(func(l Listing) bool { return l.flags.Disconnected })
 	isRefused := n.mostListings(func(l Listing) bool { return l.Refused != "" })

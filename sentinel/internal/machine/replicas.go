@@ -69,6 +69,8 @@ func (r *Report) ParseReplicas(list []map[string]string, resolve ResolveFunc) {
 		}
 		if replica.Address != "" {
 			r.Replicas = append(r.Replicas, replica)
+		} else {
+			r.unresolved = append(r.unresolved, replica)
 		}
 	}
 	slices.SortFunc(r.Replicas, func(a, b Replica) int {
@@ -85,6 +87,18 @@ const (
 // Nor does it promote one whose link has been down for this many times down-after-milliseconds.
 const maxLinkDownFactor = 10
 
+func (r *Report) isUnlinkedTooLong(d time.Duration) bool {
+	return r.DownAfter > 0 && d > maxLinkDownFactor*r.DownAfter
+}
+
+// Values of Replica.Refused that the preflight uses too.
+const (
+	notKnown        = "is not known to the Sentinels yet"
+	notReplying     = "is not replying to the Sentinels"
+	hasPriority0    = "has replica-priority 0"
+	unlinkedTooLong = "has been disconnected from the master for too long, according to the Sentinels"
+)
+
 // ineligibleReason returns why this Sentinel would not promote a replica, or "". It applies the
 // criteria of sentinelSelectSlave to the Sentinel's own information, which is refreshed every ten
 // seconds.
@@ -92,15 +106,15 @@ func (r *Report) ineligibleReason(fields map[string]string, priority int) string
 	age := func(field string) time.Duration { return parseMillis(fields[field]) }
 	switch flags := nodeinfo.ParseFlags(fields["flags"]); {
 	case flags.Down, flags.Disconnected:
-		return "is not replying to the Sentinels"
+		return notReplying
 	case priority == 0:
-		return "has replica-priority 0"
+		return hasPriority0
 	case age("last-ok-ping-reply") > maxPongAge:
 		return "has not replied to the Sentinels for several seconds"
 	case age("info-refresh") > maxInfoAge:
 		return "has not replied to INFO from the Sentinels recently"
-	case !nodeinfo.ParseFlags(r.Flags).Down && r.DownAfter > 0 && age("master-link-down-time") > maxLinkDownFactor*r.DownAfter:
-		return "has been disconnected from the master for too long, according to the Sentinels"
+	case !nodeinfo.ParseFlags(r.Flags).Down && r.isUnlinkedTooLong(age("master-link-down-time")):
+		return unlinkedTooLong
 	}
 	return ""
 }

@@ -33,11 +33,12 @@ type Report struct {
 	Role          string    // that the master reported in its last INFO
 	RoleSince     time.Time // see Report.RoleSince
 	Replicas      []Replica
-	NumReplicas   int      // including those that it does not list
-	Peers         []Member // the other Sentinels that it knows
-	numForgotten  int      // how many of Peers the machine has added; see restoreForgottenPeers
-	NoPeers       bool     // it knows no other Sentinel
-	DownPeers     []string // ids of the peers that it cannot reach
+	unresolved    []Replica // listed too, but holdfast has no address for them
+	NumReplicas   int       // including those that it does not list
+	Peers         []Member  // the other Sentinels that it knows
+	numForgotten  int       // how many of Peers the machine has added; see restoreForgottenPeers
+	NoPeers       bool      // it knows no other Sentinel
+	DownPeers     []string  // ids of the peers that it cannot reach
 }
 
 // seesMasterDown reports whether the Sentinel considers the master down. The flags of a Sentinel in

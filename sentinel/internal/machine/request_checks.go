@@ -14,31 +14,14 @@ import (
 // ten seconds old. Asking at once could thus promote a replica that lacks writes which another one
 // has. The functions in this file decide whether it could. They have no sockets or clock.
 
-// ClusterState is what the nodes and the Sentinels have just reported.
-type ClusterState struct {
-	Now       time.Time
-	Table     []Node
-	Nodes     map[string]Probe // by address; newer than those in Table
-	Sentinels Tally            // only those that replied are reachable
-}
-
-// RequestPlan says where to request a failover. All holdfasts arrive at the same choices.
-type RequestPlan struct {
-	LeaseReplica string // address of the replica that has the lease
-	Sentinel     string // address of the Sentinel to ask
-}
-
-// Plan returns where to request a failover, or an error that says why none may be requested now.
-func (f Failure) Plan(c ClusterState) (RequestPlan, error) {
-	if err := f.checkSentinels(c); err != nil {
-		return RequestPlan{}, err
-	}
-	replicas := f.LiveReplicas(c.Table)
+// checkRequest is the preflight for a master that has failed.
+func (f Failure) checkRequest(c ClusterState, plan *Plan) (err error) {
+	replicas := f.comparedReplicas(c)
 	if len(replicas) == 0 {
-		return RequestPlan{}, errors.New("the Sentinels know no replica that is up")
+		return errors.New("the Sentinels know no replica that is up")
 	}
 	asked := slices.MinFunc(c.Sentinels.Reachable, func(a, b Report) int { return cmp.Compare(a.ID, b.ID) })
-	var err error
+	plan.Sentinel = asked.Via
 	switch f.Kind {
 	case masterCrashed:
 		err = f.checkCrashed(c, replicas)
@@ -47,22 +30,20 @@ func (f Failure) Plan(c ClusterState) (RequestPlan, error) {
 	case masterDemoted:
 		err = f.checkDemoted(c, replicas)
 	}
-	if err == nil {
-		err = checkHiddenFailover(c, replicas)
-	}
-	return RequestPlan{LeaseReplica: replicas[0].Address, Sentinel: asked.Via}, err
+	return cmp.Or(err, checkHiddenFailover(c, replicas))
 }
 
-// LiveReplicas returns the replicas in the table, sorted by announced address. It leaves
-// out those that all Sentinels consider down, unless they were attached to the master at its last
-// probe.
-func (f Failure) LiveReplicas(table []Node) (live []Replica) {
-	for _, n := range slices.SortedFunc(slices.Values(table), func(a, b Node) int { return cmp.Compare(a.Announced, b.Announced) }) {
-		if n.Public && (!n.isDownForAll() || slices.Contains(f.Data.Attached, n.Name())) {
-			live = append(live, n.Replica)
+// comparedReplicas returns the live replicas, without the hidden ones that cannot be promoted.
+func (f Failure) comparedReplicas(c ClusterState) (replicas []Replica) {
+	for _, n := range f.liveNodes(c.Table) {
+		hidden := slices.ContainsFunc(c.Sentinels.Reachable, func(r Report) bool { return c.hides(r, n) })
+		p := c.Nodes[n.Address]
+		hearsMaster := f.Kind == masterCrashed && p.LinkUp && p.MasterAddr == f.Master.Addr
+		if n.Public || hidden && !c.isNeverPromoted(n) || hearsMaster {
+			replicas = append(replicas, n.Replica)
 		}
 	}
-	return live
+	return replicas
 }
 
 // announcementTime is how long a requested failover takes to reach all Sentinels. One that considers
@@ -72,28 +53,6 @@ const announcementTime = 2 * time.Second
 // demotedDownDelay is how much longer than down-after-milliseconds Sentinel waits before it
 // considers a master down that reports role:slave.
 const demotedDownDelay = 20 * time.Second
-
-// checkSentinels checks that a majority of the Sentinels has replied, and that none of them is
-// failing over or about to.
-func (f Failure) checkSentinels(c ClusterState) error {
-	t := c.Sentinels
-	if len(t.Reachable) < t.Majority() {
-		return errors.New(NoQuorumReason(len(t.Reachable), t.Known, t.Majority(), ""))
-	}
-	for _, r := range t.Reachable {
-		switch {
-		case r.Addr != f.Master.Addr || r.Epoch > f.Master.Epoch:
-			return fmt.Errorf("the Sentinel at %s reports master %s in epoch %d", r.Via, r.Addr, r.Epoch)
-		case r.FailoverState != "":
-			return fmt.Errorf("the Sentinel at %s is already leading a failover", r.Via)
-		case r.Tilt:
-			return fmt.Errorf("the Sentinel at %s is in TILT mode", r.Via)
-		case r.seesMasterDown(), f.isDownBy(r, c.Now.Add(announcementTime)):
-			return fmt.Errorf("the Sentinel at %s considers the master down, or will within %v, and starts a failover itself", r.Via, announcementTime)
-		}
-	}
-	return nil
-}
 
 // isDownBy reports whether the failure will make a Sentinel consider the master down by time t.
 func (f Failure) isDownBy(r Report, t time.Time) bool {
@@ -125,7 +84,7 @@ func (f Failure) checkCrashed(c ClusterState, replicas []Replica) error {
 	if !c.Nodes[f.Master.Addr].ConnRefused {
 		return errors.New("the master no longer refuses connections")
 	}
-	if err := checkListed(c, replicas); err != nil {
+	if err := f.checkListed(c, replicas); err != nil {
 		return err
 	}
 	best := c.Nodes[replicas[0].Address]
@@ -153,22 +112,27 @@ func (f Failure) checkCrashed(c ClusterState, replicas []Replica) error {
 	}
 	// If the Sentinel that is asked dies, another one selects the replica, so all must rank them correctly.
 	for _, r := range c.Sentinels.Reachable {
-		if err := checkRanking(c, r, best); err != nil {
+		if err := checkRanking(c, r, replicas, best); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkListed checks that each Sentinel lists exactly the given replicas as up and could promote
-// one of them, and that each replica has reported its data.
-func checkListed(c ClusterState, replicas []Replica) error {
+// checkListed checks that each Sentinel hides the given replicas or lists them as up, has no others
+// and could promote one of them, and that each replica has reported its data.
+func (f Failure) checkListed(c ClusterState, replicas []Replica) error {
 	for _, r := range c.Sentinels.Reachable {
-		if r.NumReplicas > len(r.Replicas) {
-			return fmt.Errorf("the Sentinel at %s has a replica that holdfast cannot check (replica-announced no, or an unresolved address)", r.Via)
+		if err := cmp.Or(f.checkHiddenCount(c, r), f.checkResolved(r)); err != nil {
+			return err
 		}
+		hasHidden := false
 		for _, replica := range replicas {
 			listed, ok := r.replica(replica.Address)
+			if slices.ContainsFunc(c.Table, func(n Node) bool { return n.Address == replica.Address && c.hides(r, &n) }) {
+				hasHidden = true
+				continue
+			}
 			if !ok {
 				return fmt.Errorf("the Sentinel at %s does not know replica %s", r.Via, replica.Address)
 			}
@@ -176,7 +140,7 @@ func checkListed(c ClusterState, replicas []Replica) error {
 				return fmt.Errorf("the Sentinel at %s flags replica %s as %s", r.Via, replica.Address, listed.Flags)
 			}
 		}
-		if !slices.ContainsFunc(r.Replicas, func(listed Replica) bool { return listed.Refused == "" }) {
+		if !hasHidden && !slices.ContainsFunc(r.Replicas, func(listed Replica) bool { return listed.Refused == "" }) {
 			return fmt.Errorf("the Sentinel at %s has no replica that it would promote", r.Via)
 		}
 	}
@@ -191,8 +155,8 @@ func checkListed(c ClusterState, replicas []Replica) error {
 // checkRanking checks that a Sentinel knows the replicas' final offsets and their priorities, and
 // that no replica with less data than best comes first. It is not enough that best comes first now:
 // the request makes Sentinel refresh its records, and it selects without waiting for the replies.
-func checkRanking(c ClusterState, r Report, best Probe) error {
-	var eligible []Replica
+func checkRanking(c ClusterState, r Report, replicas []Replica, best Probe) error {
+	var eligible, possible []Replica // now, and by the time of the selection
 	for _, listed := range r.Replicas {
 		p, ok := c.Nodes[listed.Address]
 		if !ok || IsDown(listed) {
@@ -204,12 +168,22 @@ func checkRanking(c ClusterState, r Report, best Probe) error {
 		if listed.Refused == "" {
 			eligible = append(eligible, listed)
 		}
+		if listed.Refused != hasPriority0 && listed.Refused != unlinkedTooLong {
+			possible = append(possible, listed)
+		}
 	}
-	for _, listed := range eligible {
+	for _, replica := range replicas {
+		// Its record of a hidden replica is unknown, so that one must not be needed to outrank another.
+		if _, listed := r.replica(replica.Address); !listed {
+			p := c.Nodes[replica.Address]
+			possible = append(possible, Replica{Address: p.Addr, Offset: p.ReplicaOffset, Priority: p.Priority})
+		}
+	}
+	for _, listed := range possible {
 		outranks := func(other Replica) bool {
 			return other.Offset == best.ReplicaOffset && other.Priority <= listed.Priority
 		}
-		if !slices.ContainsFunc(eligible, outranks) {
+		if listed.Offset < best.ReplicaOffset && !slices.ContainsFunc(eligible, outranks) {
 			return fmt.Errorf("the Sentinel at %s could promote %s, which has %s less than %s (see replica-priority)", r.Via, listed.Address, plural.Count(best.ReplicaOffset-listed.Offset, "byte"), best.Addr)
 		}
 	}
@@ -253,7 +227,7 @@ func (f Failure) checkDemoted(c ClusterState, replicas []Replica) error {
 	if !slices.ContainsFunc(replicas, func(r Replica) bool { return r.Address == master.MasterAddr }) {
 		return fmt.Errorf("the master replicates from %s, which is not one of its replicas", master.MasterAddr)
 	}
-	if err := checkListed(c, replicas); err != nil {
+	if err := f.checkListed(c, replicas); err != nil {
 		return err
 	}
 	for _, replica := range replicas {

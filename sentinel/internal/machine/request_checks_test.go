@@ -165,8 +165,8 @@ func TestFailoverIsRequestedOnlyIfSafe(t *testing.T) {
 			}
 			m.updateNodes()
 			c.Table = m.otherNodes
-			plan, err := f.Plan(*c)
-			if test.wait == "" && (err != nil || plan != RequestPlan{LeaseReplica: "a", Sentinel: "s1"}) {
+			plan, err := f.Preflight(*c)
+			if test.wait == "" && (err != nil || plan.LeaseReplica != "a" || plan.Sentinel != "s1") {
 				t.Errorf("plan = %+v, %v; want the lease on a and a request to s1", plan, err)
 			}
 			if test.wait != "" && !strings.Contains(fmt.Sprint(err), test.wait) {

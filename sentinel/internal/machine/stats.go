@@ -151,7 +151,7 @@ func (m *Machine) stats(t Tally) MasterStats {
 
 // Trouble is a problem with the master or its Sentinels that no other field of MasterStats shows.
 type Trouble struct {
-	Kind  string // sentinel-stranger, sentinel-twins, old-master-diverged, lineage-broken
+	Kind  string // sentinel-stranger, sentinel-twins, old-master-diverged, lineage-broken; from Group.Stats also failover-unsafe
 	About string // the affected address
 	Text  string
 }
