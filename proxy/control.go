@@ -14,8 +14,8 @@ import (
 	"holdfast/sentinel"
 )
 
-// This file contains the requests that other packages make of the loops: checking liveness, waiting
-// until a master is idle, and closing the clients of an address.
+// This file contains the requests that other packages make of the loops: checking liveness, and
+// closing the clients of an address.
 
 // runOnAllLoops runs fn in each loop, after all previously posted tasks, and waits for it. It skips
 // stopped loops, which have no clients. It must not be called from a loop.
@@ -71,51 +71,6 @@ func poll(ctx context.Context, interval time.Duration, done func() bool) bool {
 		}
 	}
 	return true
-}
-
-// blockedThreshold is how long a blocking command must be in flight to count as blocked. A command
-// that finds data is answered immediately.
-const blockedThreshold = 10 * time.Millisecond
-
-// WaitIdle waits until every command sent to the named master has been answered. Call it while the
-// master's View is not serving. A blocked command with no other commands behind it is ignored. If
-// ctx is done first, the error reports how many clients are still waiting for replies. WaitIdle is
-// safe for concurrent use.
-func (p *Proxy) WaitIdle(ctx context.Context, name string) error {
-	last := 0
-	var err error
-	poll(ctx, time.Millisecond, func() bool {
-		var n int
-		if n, err = p.sumOverLoops(ctx, func(l *loop) int { return l.countInFlight(name) }); err == nil {
-			last = n
-		}
-		return err != nil || n == 0
-	})
-	if last > 0 {
-		return fmt.Errorf("clients still waiting for replies: %d", last)
-	}
-	return err
-}
-
-// countInFlight counts the sessions of the named master that have a command in flight.
-func (l *loop) countInFlight(name string) (n int) {
-	for s := range l.allSessions() {
-		if s.backend.master.name == name && s.hasCommandInFlight(l.now) {
-			n++
-		}
-	}
-	return n
-}
-
-// hasCommandInFlight reports whether the node may still execute a command for the session. For a
-// tunnel this is unknown, and the result is false.
-func (s *session) hasCommandInFlight(now instant) bool {
-	p := s.pending
-	if s.upstream == nil || p == nil || !p.CurrentFullySent() || s.awaitsBackup() {
-		return false
-	}
-	blocked := p.Len() == 1 && now.Sub(s.lastSend.at) > blockedThreshold && s.backend.master.route(p.CurrentCommand()).Blocks
-	return !blocked
 }
 
 // CloseClientsAt closes the clients connected to any of these local addresses. Call it before the

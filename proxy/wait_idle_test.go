@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"context"
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 )
@@ -14,7 +16,7 @@ func (env *testEnv) waitIdle(timeout time.Duration) error {
 }
 
 // TestWaitIdle checks that a command that awaits its reply counts as in flight. A blocking command
-// does not, unless more commands are pipelined after it.
+// does not.
 func TestWaitIdle(t *testing.T) {
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr)
@@ -40,5 +42,56 @@ func TestWaitIdle(t *testing.T) {
 	a.expect(array(bulk("queue"), bulk("x")), pong)
 	if err := env.waitIdle(testTimeout); err != nil {
 		t.Errorf("WaitIdle after all replies: %v", err)
+	}
+}
+
+func TestWaitIdleIgnoresCommandsBehindBlockedOne(t *testing.T) {
+	env, old, next := newPausableEnv(t)
+	blocking := []string{"BLPOP a 0", "XREAD BLOCK 0 STREAMS b $"}
+	clients := env.dialMany(len(blocking))
+	for i, c := range clients {
+		c.send(encodePipeline("CLIENT SETNAME worker", blocking[i], "PING", fmt.Sprint("RPUSH q", i, " x")))
+		c.expect(ok)
+	}
+	env.waitForBlockedClients(old, len(clients))
+	for i, c := range clients {
+		c.send(encodePipeline(fmt.Sprint("BLMOVE q", i, " done LEFT LEFT 0"), fmt.Sprint("LLEN q", i)))
+	}
+	env.fenceMaster()
+	if err := env.waitIdle(testTimeout); err != nil {
+		t.Fatal(err)
+	}
+	env.switchMaster(next.Addr)
+	env.waitForBlockedClients(next, len(clients))
+	env.doOnNode(next, "RPUSH", "a", "x")
+	env.doOnNode(next, "XADD", "b", "*", "f", "x")
+	for _, c := range clients {
+		c.expectPrefix("*")
+		c.expect(pong, integer(1), bulk("x"), integer(0))
+	}
+}
+
+func TestWaitIdleNamesClients(t *testing.T) {
+	env, old, _ := newPausableEnv(t)
+	clients := env.dialMany(maxNamedClients + 1)
+	for _, c := range clients {
+		c.doExpect(ok, "CLIENT", "SETNAME", "worker")
+	}
+	env.pauseWrites(old)
+	for _, c := range clients {
+		c.sendCommand("SET", "k", "secret")
+	}
+	env.awaitSent(len(clients))
+	var text string
+	eventually(t, "WaitIdle to count the clients", func() bool {
+		text = fmt.Sprint(env.waitIdle(20 * time.Millisecond))
+		return strings.Contains(text, fmt.Sprint("replies: ", len(clients)))
+	})
+	named := 0
+	for _, c := range env.proxy.Clients() {
+		named += strings.Count(text, fmt.Sprintf(`id %d at %s, name "worker", command SET`, c.ID, c.Address))
+	}
+	if named != maxNamedClients || strings.Contains(text, "secret") {
+		t.Errorf("got %q, want %d clients and no argument", text, maxNamedClients)
 	}
 }
