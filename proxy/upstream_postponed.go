@@ -78,8 +78,14 @@ func (l *loop) checkPostponed(backend *backend) {
 // blocking command.
 func (s *session) mayBePostponed() bool {
 	u := s.upstream
-	return u != nil && u.state == upstreamSuspended && u.id != 0 && u.view.RunID != "" && !u.writeShutdown &&
+	return u != nil && u.awaitsFailover() && u.id != 0 && u.view.RunID != "" && !u.writeShutdown &&
 		s.pending.CurrentFullySent() && !s.backend.master.route(s.pending.CurrentCommand()).Blocks
+}
+
+// awaitsFailover reports whether the upstream only delivers replies until a master is served. It is
+// draining if the node has refused a command.
+func (u *upstream) awaitsFailover() bool {
+	return u.state == upstreamSuspended || u.state == upstreamDraining && !u.backend.view.Serving()
 }
 
 // killPostponed has the node close the upstreams on which it has postponed a command. It runs
@@ -115,7 +121,7 @@ func (l *loop) killPostponed(check *postponedCheck) error {
 // not, nor one whose client has yet to read earlier replies.
 func (l *loop) beginKill(check *postponedCheck, ids []uint64) (remaining []uint64) {
 	for _, id := range ids {
-		if u := check.upstreams[id]; l.ownsUpstream(u) && u.state == upstreamSuspended && !u.throttled {
+		if u := check.upstreams[id]; l.ownsUpstream(u) && u.awaitsFailover() && !u.throttled {
 			u.kill, remaining = killSent, append(remaining, id)
 		}
 	}

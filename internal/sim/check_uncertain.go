@@ -87,7 +87,7 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 	unanswered := a.repliedAt == never || a.Closed() && c.mayHaveUnreadReplies(a)
 	switch {
 	case w.isRecoverable(cmd, a):
-		return knownAs("hold-limit-drops-replies").when(a.overHoldLimit).or(knownAs("paused-write-behind-refusal").when(a.behindRefusal(cmd)))
+		return knownAs("hold-limit-drops-replies").when(a.overHoldLimit)
 	case unanswered && (a.BrokeAt() > 0 || a.Retransmitting() && w.net.Now()-a.at > a.by.nodeTimeout()), unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
 		return correct
 	case c.replicaOnly() && c.lackedMaster(a.at): // the listener changes its replica

@@ -30,6 +30,5 @@ var KnownFaults = []KnownFault{
 	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
 	{"hold-limit-drops-replies", 2, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
-	{"paused-write-behind-refusal", 1, "TestPausedWriteBehindRefusedOneIsResent", "a paused write gets -UNCERTAIN in a failover if the master has refused an earlier command on its connection"},
 	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
 }

@@ -387,22 +387,20 @@ func (q *Queue) BytesSentAfterCurrent() int {
 // to count as unsent again. If the bytes of any command were dropped, those commands cannot be
 // identified, and all remain marked as sent.
 func (q *Queue) MarkUnsent(n int) {
-	if n > q.sentOff-q.headOff || q.HasRetries() {
-		return
+	if n <= q.sentOff-q.headOff && !q.HasRetries() && q.retainsUnanswered() {
+		q.sentOff -= n
 	}
-	for _, e := range q.entries[q.head:] {
-		if e.Flags&Large != 0 || e.size == 0 && e.Kind != command.LocalReply {
-			return
-		}
-	}
-	q.sentOff -= n
+}
+
+func (q *Queue) retainsUnanswered() bool {
+	return !slices.ContainsFunc(q.entries[q.current:], func(e Entry) bool { return e.Has(Large) || e.size == 0 && e.Kind != command.LocalReply })
 }
 
 // MarkAllUnsent is MarkUnsent for all unanswered commands, which the node has discarded without
 // starting any. q may be nil.
 func (q *Queue) MarkAllUnsent() {
-	if q != nil {
-		q.MarkUnsent(q.sentOff - q.headOff)
+	if q != nil && q.Current() != nil && q.retainsUnanswered() {
+		q.sentOff = min(q.sentOff, q.currentOff)
 	}
 }
 
