@@ -42,6 +42,7 @@ type ackTracker struct {
 	requestSeq    uint64         // number of requests started so far
 	requestView   *sentinel.View // whose master the request in flight asks; nil if there is none
 	checksRights  bool           // that request is only for the rights, and waits for no replica
+	hasBarrier    bool           // the control connection has sent a barrier since the last reply was withheld
 	waitFor       int            // the count for the next WAIT
 	control       controlConn    // carries the requests
 	result        ackResult      // of the request in flight

@@ -25,6 +25,7 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 		return
 	}
 	request := append(cc.request[:0], acks.barrier()...)
+	acks.hasBarrier = true
 	acks.result = ackResult{awaitsBarrier: len(request) > 0, needsBarrier: acks.listener.confirmsReads, replicas: acks.result.replicas[:0]}
 	request = append(request, cmdRole...)
 	count := max(acks.waitFor, int(acks.listener.cfg.Acknowledge), 1)
@@ -47,6 +48,8 @@ var (
 func (acks *ackTracker) barrier() []byte {
 	m := acks.backend.master
 	switch version := m.tracker.MasterVersion(); {
+	case acks.hasBarrier && acks.backend.view.State == sentinel.Fenced:
+		return nil // a switchover pauses writes while the replicas catch up, which would stop the request
 	case version.Known() && version.Major < 7 && acks.listener.confirmsReads:
 		return cmdLoadEmptyScript
 	case acks.listener.confirmsReads, m.server.Table().MayHave("spublish") && (!version.Known() || version.Major >= 7):
@@ -128,6 +131,7 @@ func (l *loop) closeAckConn(acks *ackTracker) {
 	if acks.control.view != nil {
 		l.closeControlConn(&acks.control)
 		acks.ForgetOffsets()
+		acks.hasBarrier = false
 	}
 }
 

@@ -77,6 +77,7 @@ func (l *loop) withhold(s *session, reply []byte, v *sentinel.View, effect comma
 		s.out.unconfirmed = popOrNew(&l.buffers.unconfirmed)
 		acks.sessions = append(acks.sessions, s)
 	}
+	acks.hasBarrier = false
 	q := s.out.unconfirmed
 	q.buf = append(q.buf, reply...)
 	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: v, requestSeq: acks.requestSeq + 1, repliedAt: l.now, effect: effect, command: s.out.replyTo})

@@ -70,6 +70,8 @@ type switchover struct {
 	demoted       bool            // holdfast demoted the old master
 	demotionSaved bool            // the old master then rewrote its configuration file
 	fencedAt      time.Time       // when the hold began
+	notified      bool            // a Sentinel has published the notice to the other holdfasts
+	stopNotices   func()          // set by notifyOthers
 	pauses        bool            // holdfast can pause the master's writes
 	pause         *writePause     // nil until it has
 	unprotected   string          // why the master may have executed writes after ackedOffset despite the pause
@@ -115,6 +117,7 @@ func (s *switchover) checkAndRun(ctx context.Context) error {
 		}
 	}
 	if s.DryRun {
+		s.checkNoticeRight(ctx)
 		s.progressf("dry run: all checks passed; nothing was changed")
 		return nil
 	}
@@ -169,12 +172,16 @@ func (s *switchover) run(ctx context.Context) error {
 		return err
 	}
 	if s.FenceWriters {
+		s.notifyOthers(ctx)
 		if err := s.fenceWriters(ctx); err != nil {
 			return err
 		}
 	}
 	if err := s.drain(ctx); err != nil {
 		return err
+	}
+	if !s.FenceWriters { // only now, so that a drain that fails does not hold their clients
+		s.notifyOthers(ctx)
 	}
 	aborted := 0
 	if s.CountWatches != nil {
@@ -276,6 +283,7 @@ func (s *switchover) requestFailover(leader *node.Conn) error {
 		s.progressf("sent SENTINEL FAILOVER to %s", s.via)
 	}
 	s.requested = true
+	s.stopNotices() // the election fences the other holdfasts
 	return nil
 }
 

@@ -265,7 +265,7 @@ func (env *switchoverEnv) startBlockedClient() {
 func TestSwitchoverAbortsIfDrainFails(t *testing.T) {
 	env := startSwitchoverEnv(t, "")
 	env.startBlockedClient()
-	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "clients still waiting for replies: 1\n") {
+	if code, output := env.switchover("--fence-writers"); code != exitFailure || !strings.Contains(output, "clients still waiting for replies: 1 (id ") || !strings.Contains(output, ", command MGET)\n") {
 		t.Errorf("exit code %d, output: %s", code, output)
 	}
 	env.wantMasterUnchanged()

@@ -125,7 +125,7 @@ func (w *world) checkView(p *process, v *sentinel.View) {
 	switch {
 	case v.Serving() && !n.IsMaster() && now-n.state().roleSince > roleAge:
 		w.report(p.judgeRefusedProbes(n, now-roleAge), "routing", "%s serves %s, which has not been a master for %v", p.name, n.Host.Name, now-n.state().roleSince)
-	case v.Serving() || w.aloneSince == never || p.startedAt >= w.aloneSince || p.switchover != nil:
+	case v.Serving() || w.aloneSince == never || p.startedAt >= w.aloneSince || p.switchover != nil || p.owner.mayHoldForNotice():
 	case !p.owner.couldNotUse(m, w.aloneSince) && !m.wasReplica(w.aloneSince) && 2*w.steadyReplicas(m, w.aloneSince, never) >= len(w.nodes)-1:
 		w.violate("no-sentinel", "%s stops serving a healthy master while no Sentinel runs: %s", p.name, v.Reason)
 	}

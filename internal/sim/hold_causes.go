@@ -93,7 +93,7 @@ func (w *world) mayLackMaster(p *process) bool {
 	unheard := func(s *sentinelmodel.Sentinel) bool { return h.missedSentinel(s, now-recoveryTime) }
 	named := w.nodeAt(p.view().Master)
 	switch {
-	case p.switchover != nil, p.startedAt >= since, p.sim.StalledUntil() >= since:
+	case p.switchover != nil, h.mayHoldForNotice(), p.startedAt >= since, p.sim.StalledUntil() >= since:
 		return true
 	case h.couldNotUse(m, since), m.wasReplica(now - 200*ms), m.wasReplica(since) && !m.wasPromoted(w, since):
 		return true

@@ -50,6 +50,7 @@ type world struct {
 
 	dataHistory
 	disturbances
+	notices          []switchoverNotice
 	sentinelFailedAt map[*sentinelmodel.Sentinel]time.Duration // when each was last silent or slow
 	afterExecution   func(*command, *execution)                // a fault that waits for a command; may be nil
 	afterStep        func(*process, string)                    // likewise for a step of holdfast
@@ -151,7 +152,7 @@ func (w *world) startNodes() {
 
 func (w *world) startSentinels() {
 	opts := w.sentinel
-	opts.OnStage, opts.OnRequest = w.onStage, w.onRequest
+	opts.OnStage, opts.OnRequest, opts.OnSet = w.onStage, w.onRequest, w.onNotice
 	w.cluster = sentinelmodel.NewCluster(w.net, opts)
 	for _, n := range w.nodes {
 		w.cluster.AddNode(n.Host, n, n.Priority)

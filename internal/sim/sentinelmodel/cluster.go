@@ -44,6 +44,7 @@ type Options struct {
 	DownAfter       time.Duration
 	FailoverTimeout time.Duration
 	DenyEvents      bool // an ACL forbids PSUBSCRIBE
+	DenySet         bool // SENTINEL SET fails
 
 	// Period is Sentinel's 1 s period of PING, and of INFO during a failover. Sentinel's other
 	// limits, such as the 30 s of TILT mode, scale with it. The timer does not.
@@ -60,6 +61,8 @@ type Options struct {
 	OnStage func(f *Failover)
 	// OnRequest is called when a Sentinel has executed a client's SENTINEL FAILOVER, with its error.
 	OnRequest func(s *Sentinel, client netip.AddrPort, err error)
+	// OnSet is called when a Sentinel has executed SENTINEL SET.
+	OnSet func(s *Sentinel)
 }
 
 // Cluster is a group of Sentinels with the nodes that they monitor.

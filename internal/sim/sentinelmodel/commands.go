@@ -57,7 +57,7 @@ func (s *Sentinel) info() string {
 func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byte {
 	s, known := c.sentinel, false
 	for _, m := range s.monitors {
-		if len(args) == 1 && args[0] == m.opts.Name && !m.removed {
+		if (len(args) == 1 || subcommand == "SET" && len(args) == 4) && args[0] == m.opts.Name && !m.removed {
 			s, known = m, true
 		}
 	}
@@ -109,6 +109,14 @@ func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byt
 	case "RESET": // with the name as its pattern
 		s.Reset()
 		return append(b, ":1\r\n"...)
+	case "SET": // only the form that changes nothing
+		if len(args) == 4 && args[1] == "rename-command" && args[2] == args[3] && !s.opts.DenySet {
+			s.publish("+set", s.describe(s.master)+" "+strings.Join(args[1:], " "))
+			if s.opts.OnSet != nil {
+				s.opts.OnSet(s)
+			}
+			return append(b, "+OK\r\n"...)
+		}
 	case "FAILOVER":
 		err := s.Failover()
 		if s.opts.OnRequest != nil {

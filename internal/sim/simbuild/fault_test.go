@@ -9,7 +9,7 @@ import (
 )
 
 // numFaults makes it deliberate to delete a fault. If the code has changed, rewrite the fault instead.
-const numFaults = 114
+const numFaults = 116
 
 func TestEveryFaultApplies(t *testing.T) {
 	const root = "../../.."

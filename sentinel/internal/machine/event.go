@@ -19,6 +19,7 @@ type Event struct {
 	InstanceType string // "master", "slave" or "sentinel", as in the payload
 	Node         string // host:port of the instance, or of the new master for +switch-master; "" if unknown
 	Epoch        uint64 // set for +new-epoch
+	Notice       bool   // a holdfast has begun a switchover; see notice.go
 }
 
 // EventSubscribed is a synthetic event. It signals that a subscription has just started, so earlier
@@ -38,6 +39,7 @@ func ParseEvent(channel, payload string, resolve ResolveFunc) Event {
 	case len(words) >= 4 && words[0] == "master":
 		// master <name> <ip> <port>
 		e.Name, e.InstanceType, e.Node = words[1], words[0], resolve(words[2], words[3])
+		e.Notice = channel == "+set" && strings.Join(words[4:], " ") == NoticeSetting
 	case len(words) >= 8 && words[4] == "@":
 		// slave|sentinel <ip:port or id> <ip> <port> @ <name> <master ip> <master port>
 		e.Name, e.InstanceType, e.Node = words[5], words[0], resolve(words[2], words[3])

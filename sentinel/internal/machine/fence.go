@@ -97,19 +97,25 @@ func (f *fence) isEndedBy(addr string, epoch uint64) bool {
 const distrustPeriod = time.Hour
 
 // isUntrustedLeader reports whether a leader's failover must be ignored because no other Sentinel
-// knows it during distrustPeriod. The check is skipped if fewer than two Sentinels are reachable.
+// knows it during distrustPeriod.
 func (m *Machine) isUntrustedLeader(leaderID string) bool {
-	if m.fenceFailedAt.IsZero() || m.now.Sub(m.fenceFailedAt) > distrustPeriod || len(m.tallySentinels().Reachable) < 2 {
+	if m.fenceFailedAt.IsZero() || m.now.Sub(m.fenceFailedAt) > distrustPeriod || !m.isUnknownToPeers(leaderID) {
 		return false
-	}
-	for addr, s := range m.sentinels {
-		// Old Sentinel versions have no id and are identified by address.
-		if !m.foreign[addr] && s.ID != leaderID && slices.ContainsFunc(s.report.Peers, func(p Member) bool { return p.ID == leaderID || p.Addr == leaderID }) {
-			return false
-		}
 	}
 	m.queueLog(levelWarn, "unknown leader", "ignoring a failover led by Sentinel %.8s: no other Sentinel knows that Sentinel, and a recent failover promoted no replica", leaderID)
 	return true
+}
+
+// isUnknownToPeers reports whether no other Sentinel knows this one. The check is skipped if fewer
+// than two Sentinels are reachable.
+func (m *Machine) isUnknownToPeers(id string) bool {
+	for addr, s := range m.sentinels {
+		// Old Sentinel versions have no id and are identified by address.
+		if !m.foreign[addr] && s.ID != id && slices.ContainsFunc(s.report.Peers, func(p Member) bool { return p.ID == id || p.Addr == id }) {
+			return false
+		}
+	}
+	return len(m.tallySentinels().Reachable) >= 2
 }
 
 // minPromotionDelay is the minimum time from a leader's +selected-slave to the promotion. It is one

@@ -56,6 +56,7 @@ type Machine struct {
 	fenceFailedAt time.Time                 // when a fence last ended without a new master, or zero
 	abandoned     Abandoned                 // failovers aborted since the last successful one
 	manualFence   ManualFence               // set by a switchover; otherwise zero
+	noticeFence   ManualFence               // set by the switchover of another process
 	firstReportAt time.Time
 
 	// The accepted configuration.
@@ -234,6 +235,8 @@ func (m *Machine) handleEvent(e Event) {
 	switch {
 	case e.Kind == EventSubscribed:
 		s.announcedEpoch, s.failoverEpoch = 0, 0 // earlier events may have been missed
+	case e.Notice:
+		m.handleNotice(e)
 	case e.Kind == "+reset-master":
 		s.resetAt = e.ReceivedAt
 	case e.Kind == "+new-epoch":
@@ -258,7 +261,7 @@ func (m *Machine) handleEvent(e Event) {
 		m.leader.failure = "sent " + e.Kind
 	case e.isAbort():
 		m.removeFence(e.ID)
-		m.manualFence = ManualFence{} // the switchover has failed
+		m.manualFence, m.noticeFence = ManualFence{}, ManualFence{} // the switchover has failed
 	case e.needsProbe() && e.Node == m.addr:
 		m.suspectedAt = m.now
 	}
@@ -328,6 +331,7 @@ func (m *Machine) nextTick() time.Time {
 		consider(f.deadline)
 	}
 	consider(m.manualFence.Deadline)
+	consider(m.noticeFence.Deadline)
 	if !m.outage.active {
 		consider(m.alertDeadline())
 	}

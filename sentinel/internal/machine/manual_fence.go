@@ -12,10 +12,17 @@ type ManualFence struct {
 
 // manualFenceReason returns the reason for the View if a manual fence is holding commands, or "".
 func (m *Machine) manualFenceReason() string {
-	if m.manualFence.AlertOnly || m.manualFence.Addr == "" || m.manualFence.Addr != m.addr || !m.now.Before(m.manualFence.Deadline) {
-		return ""
+	switch {
+	case m.isHeldBy(m.manualFence):
+		return "a switchover was requested"
+	case m.isHeldBy(m.noticeFence):
+		return "another holdfast has begun a switchover"
 	}
-	return "a switchover was requested"
+	return ""
+}
+
+func (m *Machine) isHeldBy(f ManualFence) bool {
+	return !f.AlertOnly && f.Addr != "" && f.Addr == m.addr && m.now.Before(f.Deadline)
 }
 
 // isFencedBySwitchover reports whether the master is fenced only as part of a requested switchover:

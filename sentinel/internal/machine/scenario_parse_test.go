@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"holdfast/internal/nodeinfo"
@@ -29,6 +30,9 @@ func (s *scenario) buildEvent(id string, words []string) Event {
 			}
 			payload = "mymaster " + s.hostAndPort(s.m.addr) + " " + to
 		}
+	}
+	if words[0] == "+set" {
+		payload += " " + strings.Join(words[1:], " ")
 	}
 	e := ParseEvent(words[0], payload, s.resolver.Cached)
 	e.Via, e.ID, e.ReceivedAt = id, id, s.now
