@@ -197,7 +197,10 @@ func TestSwitchoverKeepsWritesOfOtherHoldfast(t *testing.T) {
 }
 
 func TestSwitchoverWaitsForHiddenReplica(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) { s.switchOverWithLag(true, s.nodes[2]) }, withProcedures, withPreferredHiddenReplica)
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.switchOverWithLag(true, s.nodes[2])
+		s.require(s.master() == s.nodes[2], "the hidden replica is not promoted")
+	}, withProcedures, withPreferredHiddenReplica)
 }
 
 // The Sentinels' hello messages extend the old master's stream while the clients are held.
