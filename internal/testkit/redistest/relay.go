@@ -1,6 +1,7 @@
 package redistest
 
 import (
+	"bytes"
 	"io"
 	"net"
 	"sync"
@@ -122,8 +123,8 @@ func (r *Relay) copyDelayed(dst, src net.Conn) {
 	chunks := make(chan delayedChunk, 1<<12)
 	r.wg.Go(func() {
 		defer close(chunks)
+		b := make([]byte, 16<<10)
 		for {
-			b := make([]byte, 16<<10)
 			n, err := src.Read(b)
 			if err != nil {
 				return
@@ -131,7 +132,7 @@ func (r *Relay) copyDelayed(dst, src net.Conn) {
 			if rewrite := r.rewrite.Load(); rewrite != nil {
 				(*rewrite)(b[:n])
 			}
-			chunks <- delayedChunk{b[:n], time.Now().Add(lag + time.Duration(r.delay.Load()))}
+			chunks <- delayedChunk{bytes.Clone(b[:n]), time.Now().Add(lag + time.Duration(r.delay.Load()))}
 		}
 	})
 	for c := range chunks {

@@ -14,6 +14,9 @@ func evaluate(f Fault, clients []*client, t *timeline, d *finalData) (*Report, e
 	present := make(map[suspectRead]bool)
 	for _, c := range clients {
 		rep.addCounts(&c.history)
+		if n := c.errors[codeUncertain]; n > 0 && f.Strict {
+			rep.addDetail("uncertain", "%s got %d", c.name, n)
+		}
 		for _, pop := range c.pops {
 			pops[pop.key] = append(pops[pop.key], pop)
 		}
