@@ -118,6 +118,7 @@ var Faults = []Fault{
 	initiatorKill{step: "lease:"}.fault("kill-lease"),
 	initiatorKill{step: "fenced:"}.fault("kill-fenced"),
 	initiatorKill{step: "drained:"}.fault("kill-drained"),
+	initiatorKill{step: "notified:"}.fault("kill-notified"),
 	initiatorKill{step: "paused:"}.fault("kill-paused"),
 	initiatorKill{step: "replicated:"}.fault("kill-replicated"),
 	initiatorKill{step: "sent SENTINEL FAILOVER", failsOver: true}.fault("kill-sent"),

@@ -14,11 +14,11 @@ func TestSelectedFaults(t *testing.T) {
 		faults, endpoint string
 		want             int // number of faults; 0 means an error
 	}{
-		{"all", "holdfast", len(chaos.Faults) - 21},
-		{"all", "haproxy", len(chaos.Faults) - 29},
+		{"all", "holdfast", len(chaos.Faults) - 22},
+		{"all", "haproxy", len(chaos.Faults) - 30},
 		{"large", "holdfast", 1},
 		{"f1", "holdfast", 1},
-		{"kill-*,switchovers", "holdfast", 9},
+		{"kill-*,switchovers", "holdfast", 10},
 		{"f5n,f2,f2", "holdfast", 3},
 		{"starved", "haproxy-majority", 0},
 		{"", "holdfast", 0},
