@@ -44,7 +44,12 @@ func (s *switchover) catchUp(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	deadline := time.Now().Add(s.syncTimeout())
-	if err := s.awaitCandidates(ctx, target, deadline); err != nil {
+	awaitConfirmations := func() {}
+	if s.pause.holds() {
+		awaitConfirmations = watchConfirmations(ctx, master, deadline)
+	}
+	err = s.awaitCandidates(ctx, target, deadline)
+	if awaitConfirmations(); err != nil {
 		return 0, err
 	}
 	// A paused master still sends its replicas a PING every ten seconds. A successor without it

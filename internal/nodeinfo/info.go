@@ -26,6 +26,7 @@ type Info struct {
 	Keys    int64 // in all databases; -1 if unknown. It needs the sections persistence and keyspace.
 
 	Resources Resources
+	WaitStats string // changes with each WAIT; it needs the section commandstats
 
 	History         History
 	HasStream       bool  // History.ID is a valid replication id
@@ -88,7 +89,7 @@ func Parse(fields map[string]string) Info {
 		History: parseHistory(fields), Offset: number("master_repl_offset"),
 		Backlog: Backlog{number("repl_backlog_first_byte_offset"), number("repl_backlog_histlen") >= number("repl_backlog_size")},
 
-		Links: parseLinks(fields), DeniedSyncs: int(number("sync_partial_err")),
+		Links: parseLinks(fields), DeniedSyncs: int(number("sync_partial_err")), WaitStats: fields["cmdstat_wait"],
 
 		LinkUp: fields["master_link_status"] == "up", LinkDown: fields["master_link_status"] == "down", ReplicaOffset: number("slave_repl_offset"),
 		Hidden: fields["replica_announced"] == "0", Writable: fields["slave_read_only"] == "0",

@@ -117,7 +117,7 @@ func (w *world) injectStalledSwitchover() bool {
 	w.net.After(w.rand.Between(5*ms, 30*ms), func() {
 		for _, n := range w.nodes {
 			if n != w.master() {
-				w.setLag(n, 400*ms, 300*ms)
+				w.setLag(n, 500*ms, 400*ms)
 			}
 		}
 	})

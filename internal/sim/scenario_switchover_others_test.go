@@ -60,6 +60,7 @@ func TestSwitchoverGivesNoErrorOnAnyHoldfast(t *testing.T) {
 					for h := range s.holdfasts {
 						a, b := fmt.Sprint("a", h), fmt.Sprint("b", h)
 						checks = append(checks, s.keepSending(h, a, "INCR "+a, "GET "+a, "PUBLISH c m"), s.keepSending(h, b, "MULTI", "INCR "+b, "EXEC"))
+						s.net.Sleep(lag / 2) // so that the pause finds some write unconfirmed
 					}
 					s.net.Sleep(time.Second)
 					run := s.switchOver(false)

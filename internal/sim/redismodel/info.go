@@ -18,6 +18,7 @@ var infoSections = []struct {
 	{"Persistence", (*Node).persistenceInfo},
 	{"Stats", (*Node).statsInfo},
 	{"Replication", (*Node).replicationInfo},
+	{"Commandstats", (*Node).commandsInfo},
 	{"Keyspace", (*Node).keyspaceInfo},
 }
 
@@ -35,7 +36,7 @@ func (t *infoText) flag(name string, value bool)    { t.text(name, choose(value,
 func (c *Conn) info(args []string) string {
 	var t infoText
 	for _, section := range infoSections {
-		if len(args) == 1 || slices.ContainsFunc(args[1:], func(name string) bool { return strings.EqualFold(name, section.name) }) {
+		if len(args) == 1 && section.name != "Commandstats" || slices.ContainsFunc(args[1:], func(name string) bool { return strings.EqualFold(name, section.name) }) {
 			t.WriteString(choose(t.Len() > 0, "\r\n# ", "# ") + section.name + "\r\n")
 			section.write(c.node, &t)
 		}
@@ -103,6 +104,12 @@ func (n *Node) replicationInfo(t *infoText) {
 	t.number("repl_backlog_size", size)
 	t.number("repl_backlog_first_byte_offset", first)
 	t.number("repl_backlog_histlen", length)
+}
+
+func (n *Node) commandsInfo(t *infoText) {
+	if n.waitCalls > 0 {
+		t.text("cmdstat_wait", "calls="+strconv.Itoa(n.waitCalls))
+	}
 }
 
 func (n *Node) keyspaceInfo(t *infoText) {

@@ -29,6 +29,7 @@ type replication struct {
 	effects   effects
 	streamDB  int // the last SELECT in the stream
 	wantsAcks bool
+	waitCalls int
 	cronRuns  int
 
 	fullSyncs, partialSyncs, deniedPartialSyncs int64
@@ -209,6 +210,7 @@ func (n *Node) cron() {
 
 func (c *Conn) wait(args []string) string {
 	n := c.node
+	n.waitCalls++
 	replicas, ok := parseInt(args[1])
 	timeout, refusal := parseMilliseconds(args[2])
 	switch acks := n.countAcks(c.writeOffset); {
