@@ -96,7 +96,7 @@ func (s *switchover) demoteEarly(ctx context.Context, c *node.Conn, deadline tim
 	var source string
 	// The replicas are level with a paused master only until its next PING, so it follows any of them
 	// at once. Without a notice or a pause, the other holdfasts need the time until the selection.
-	if s.accepted && s.notified && s.pause.holds() {
+	if s.accepted && s.notified && s.pause != nil {
 		likely := slices.MinFunc(s.candidates, func(a, b machine.Probe) int {
 			return cmp.Or(machine.TrueFirst(a.Addr == s.target, b.Addr == s.target), cmp.Compare(a.Priority, b.Priority), cmp.Compare(a.RunID, b.RunID))
 		})

@@ -160,8 +160,8 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 		return w.judgeDiscard(l, earlier)
 	}
 	f := w.lastFailover(func(f *failover) bool { return f.New == s.follows && f.electedAt <= s.at && f != l.failover })
-	if f != nil && s.byHoldfast && s.roleSince >= f.electedAt && s.roleSince < f.promotion() && w.requestOf(f.Failover) != nil {
-		return w.judgeSwitchoverLoss(l, f, w.requestOf(f.Failover)) // it demotes the master before the promotion
+	if f != nil && s.byHoldfast && w.requestOf(f.Failover) != nil && s.roleSince >= w.requestOf(f.Failover).at && s.roleSince < f.promotion() {
+		return violation // a switchover has demoted the master before the promotion
 	}
 	superseded := f != nil && w.lastFailover(func(g *failover) bool { return g.Epoch > f.Epoch && g.promotion() <= l.write.at }) != nil
 	if f != nil && f.promotedAt <= s.at && (f.endedAt >= s.roleSince && !superseded || f.promotedAt >= l.write.at) {
@@ -173,10 +173,7 @@ func (w *world) judgeDiscard(l loss, s *nodeState) verdict {
 
 func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	promoted, r := f.New.(*node), w.requestOf(f.Failover)
-	if r != nil && r.switchover.succeeded() && r.switchover.selectedRestarted && promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)) != nil {
-		return knownAs("switchover-accepts-restarted-replica")
-	}
-	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.at || f.Old.(*node).discarded(l.write.Entry, r.at) != nil) {
+	if s := promoted.discarded(l.write.Entry, min(f.switchedAt, f.endedAt)); s != nil && (r == nil || !r.switchover.succeeded() || s.at > r.switchover.endedAt || f.Old.(*node).discarded(l.write.Entry, r.at) != nil) {
 		return w.judgeDiscard(l, s)
 	}
 	v := exemptAs("replica-behind")
@@ -186,11 +183,11 @@ func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 	switch {
 	case v.grade <= gradeKnownFault:
 	case r != nil && r.switchover.succeeded():
-		return w.judgeSwitchoverLoss(l, f, r)
+		return violation
 	case l.cmd.confirmedByAll():
 		return w.judgeLeftOut(l, f)
 	case r != nil && r.switchover != nil && v == exemptAs("fence-timeout") && r.by == l.cmd.sender():
-		return knownAs("switchover-resumes-before-promotion")
+		return violation
 	case r != nil && r.unlinked && f.Old.(*node).returnedWith(l.write, r.at):
 		return violation
 	}
@@ -213,16 +210,6 @@ func (w *world) judgeFence(l loss, f *failover) verdict {
 		return exemptAs("replica-behind")
 	}
 	return exemptAs("unseen-failover").when(n.election > f.electedAt+eventDelay || n.promotion > at+eventDelay)
-}
-
-// judgeSwitchoverLoss has no exemption, because the switchover has reported success or has itself
-// caused the loss.
-func (w *world) judgeSwitchoverLoss(l loss, f *failover, r *request) verdict {
-	if l.cmd.client.tunnel() && l.cmd.client.holdfast == r.by.owner && r.switchover != nil && l.write.at >= r.switchover.startedAt {
-		return knownAs("switchover-ignores-tunnels")
-	}
-	byOther := l.cmd.client.holdfast != r.by.owner || l.write.Blocked && len(w.holdfasts) > 1 // a push through another ends the pop
-	return knownAs("switchover-ignores-other-holdfasts").when(r.switchover != nil && byOther && l.write.at >= r.switchover.startedAt)
 }
 
 // judgeLeftOut decides whether acknowledge: all could do without the replica that f has promoted.

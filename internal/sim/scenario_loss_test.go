@@ -188,7 +188,8 @@ func (s *scenario) switchOverWithLag(lateDemotion bool, slow ...*node) {
 	}
 	s.keepWriting(len(s.holdfasts) - 1)
 	s.net.Sleep(time.Second)
-	s.switchOver(lateDemotion)
+	err := s.switchOver(lateDemotion).err
+	s.require(err == nil, "the switchover fails: %v", err)
 	s.net.Sleep(time.Second)
 }
 
@@ -218,8 +219,9 @@ func TestSwitchoverHoldsWhilePromotionIsPending(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		s.keepWriting(0)
 		s.whenSelected(func(f *sentinelmodel.Failover) { s.injectFreeze(f.New.(*node), s.fenceTimeout()+2*time.Second) })
-		s.switchOver(false)
-		s.await("a new master", func() bool { return s.master() != s.first })
+		err := s.switchOver(false).err
+		s.require(err == nil && s.master() != s.first, "the switchover fails: %v", err)
+		s.expectNoLostWrite()
 	}, withProcedures, func(s *settings) { s.sentinel.DownAfter, s.sentinel.FailoverTimeout = 30*time.Second, time.Minute })
 }
 
@@ -232,7 +234,7 @@ func TestSwitchoverFailsIfSelectedReplicaRestartsEmpty(t *testing.T) {
 			s.killNode(n, 100*ms, redismodel.Empty)
 			s.net.After(100*ms, func() { n.ReplicaOf("") }) // as if its configuration file had no replicaof
 		})
-		s.switchOver(true)
+		s.require(s.switchOver(true).err != nil, "the switchover reports success")
 		s.net.Sleep(recoveryTime)
 	}, withProcedures)
 }

@@ -15,14 +15,14 @@ const switchoverTimeout = 30 * time.Second
 
 // switchover is one run of holdfast switchover.
 type switchover struct {
-	lateDemotion      bool
-	startedAt         time.Duration
-	asked             bool // it has sent SENTINEL FAILOVER
-	disconnected      bool // a connection to the master broke before the demotion was due
-	selectedRestarted bool // the selected replica restarted before the end
-	done              bool
-	reported          bool // its process was alive at its end
-	err               error
+	lateDemotion bool
+	startedAt    time.Duration
+	endedAt      time.Duration
+	asked        bool // it has sent SENTINEL FAILOVER
+	disconnected bool // a connection to the master broke before the demotion was due
+	done         bool
+	reported     bool // its process was alive at its end
+	err          error
 }
 
 // succeeded reports whether s, which may be nil, has told its user so.
@@ -48,7 +48,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 				Say:           func(string) {}, // the log has the same lines
 			})
 			w.net.Do(func() {
-				s.done, s.err, p.switchover = true, err, nil
+				s.done, s.err, s.endedAt, p.switchover = true, err, w.net.Now(), nil
 				end(100 * ms)
 				if s.reported = !p.killed; p.killed {
 					return
@@ -69,11 +69,8 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 
 // checkPromoted checks that a switchover that has just succeeded has promoted a replica.
 func (w *world) checkPromoted(p *process, s *switchover) {
-	s.selectedRestarted = w.lastFailover(func(f *failover) bool {
-		return f.electedAt >= s.startedAt && f.New != nil && f.New.(*node).StartedAt() > s.startedAt
-	}) != nil
 	if w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never }) == nil {
-		w.report(knownAs("switchover-accepts-restarted-replica").when(s.selectedRestarted), "no-master", "the switchover of %s succeeds without a promotion", p.name)
+		w.report(violation, "no-master", "the switchover of %s succeeds without a promotion", p.name)
 	}
 }
 
@@ -115,11 +112,10 @@ func (w *world) watchFullCopies(p *process, s *switchover) {
 func (w *world) judgeFullCopy(p *process, s *switchover, f *failover) verdict {
 	old, promoted := f.Old.(*node), f.New.(*node)
 	interrupted := w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil || promoted.wasReplica(f.promotion()+1) ||
-		s.disconnected || !p.couldProbe(old, s.startedAt) || old.wasPaused(s.startedAt) || p.sim.StalledUntil() >= s.startedAt ||
+		s.disconnected || !p.couldProbe(old, s.startedAt) || p.sim.StalledUntil() >= s.startedAt ||
 		p.owner.missedSentinel(f.Leader, s.startedAt) || promoted.was(s.startedAt, isSilent) ||
 		!promoted.followed(old, s.startedAt, f.electedAt, never) || w.wasCut(promoted.Host, old.Host, s.startedAt, never)
-	return exemptAs("switchover-interrupted").when(interrupted).
-		or(knownAs("switchover-with-lag-needs-copy").when(promoted.wasBetween(s.startedAt, f.promotion(), func(c condition) bool { return c.delay > ms })))
+	return exemptAs("switchover-interrupted").when(interrupted)
 }
 
 // checkDemotionUndone checks that a switchover that has ended does not leave its demotion of the master

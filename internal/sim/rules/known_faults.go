@@ -4,12 +4,7 @@ package rules
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
 	{"max-unreplicated-has-several-clocks", 3, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
-	{"switchover-ignores-other-holdfasts", 2, "TestSwitchoverKeepsWritesOfOtherHoldfast", "a switchover succeeds, and loses writes through another holdfast"},
-	{"switchover-ignores-tunnels", 1, "TestSwitchoverKeepsWritesOfTunnel", "a switchover succeeds, and loses writes that were in flight in a tunnel"},
 	{"refused-command-outlives-client", 1, "TestRefusedPopOfDepartedClientIsDropped", "a pop is sent after its client has left, if a new or full master has refused it or a command before it"},
-	{"switchover-accepts-restarted-replica", 1, "TestSwitchoverFailsIfSelectedReplicaRestartsEmpty", "a switchover succeeds although the selected replica has restarted without its data"},
-	{"switchover-resumes-before-promotion", 1, "TestSwitchoverHoldsWhilePromotionIsPending", "a switchover serves the old master again while the promotion can still happen"},
-	{"switchover-with-lag-needs-copy", 4, "TestSwitchoverWithLagNeedsNoFullCopy", "a switchover to a lagging replica causes a full copy"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.

@@ -88,12 +88,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		Reload: srv.lastReload.get, Nodes: srv.nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
 		Yield: srv.migrator.Yield, Moves: srv.migrator.Stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
-		Switchover: func(ctx context.Context, opts sentinel.Switchover) error {
-			opts.Drain = func(ctx context.Context) error { return p.WaitIdle(ctx, opts.Master) }
-			opts.FinishWatches = func(ctx context.Context) func() { return p.FinishWatches(ctx, opts.Master) }
-			opts.CountWatches = func(ctx context.Context) int { return p.CountWatches(ctx, opts.Master) }
-			return group.Switchover(ctx, opts)
-		},
+		Switchover: srv.switchover,
 		Occupant: func(ctx context.Context) int {
 			st, _ := control.FindRunning(ctx, cfg)
 			return st.PID

@@ -1,0 +1,87 @@
+//go:build sim
+
+package sim
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/internal/sim/redismodel"
+	"holdfast/internal/sim/sentinelmodel"
+	"holdfast/internal/testkit/suite"
+)
+
+func withDefaultTimeouts(s *settings) {
+	s.sentinel.DownAfter, s.sentinel.FailoverTimeout = 30*time.Second, 3*time.Minute
+}
+
+// The leader would promote the replica when it returns, without the writes that the old master has
+// accepted since.
+func TestFailedSwitchoverPreventsLaterPromotion(t *testing.T) {
+	suite.Slow(t)
+	for name, fail := range map[string]func(*scenario, *node){
+		"dead":   func(s *scenario, n *node) { s.killNode(n, 8*time.Second, redismodel.AppendOnly) },
+		"frozen": func(s *scenario, n *node) { s.injectFreeze(n, switchoverTimeout+3*time.Second) },
+	} {
+		for _, late := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, " late=", late), func(t *testing.T) {
+				runScenario(t, config.Shared, func(s *scenario) {
+					s.whenSelected(func(f *sentinelmodel.Failover) { fail(s, f.New.(*node)) })
+					s.require(s.switchOver(late).err != nil, "the switchover reports success")
+					s.awaitServing(s.first)
+					s.dial().doExpect("SET k v", replyOK)
+					s.net.Sleep(10 * time.Second)
+					s.require(s.master() == s.first, "a replica was promoted after the switchover")
+					s.dial().doExpect("GET k", bulkReply("v"))
+				}, withProcedures, withDefaultTimeouts)
+			})
+		}
+	}
+}
+
+func TestConcurrentSwitchoversMakeOneFailover(t *testing.T) {
+	for _, gap := range []time.Duration{0, 5 * ms, 60 * ms, 150 * ms} {
+		t.Run(gap.String(), func(t *testing.T) {
+			runScenario(t, config.Shared, func(s *scenario) {
+				s.keepWriting(1)
+				s.net.Sleep(time.Second)
+				a := s.startSwitchover(s.holdfasts[0], false)
+				s.net.Sleep(gap)
+				b := s.startSwitchover(s.holdfasts[1], false)
+				s.require(s.net.Await(time.Minute, func() bool { return a.done && b.done }), "a switchover does not end")
+				s.require(a.succeeded() != b.succeeded() && len(s.sentRequests) == 1, "%d requests; results: %v, %v", len(s.sentRequests), a.err, b.err)
+				s.expectNoLostWrite()
+			}, withProcedures, withHoldfasts(2))
+		})
+	}
+}
+
+// The pause ends while the holdfast that should renew it is stalled, and the other one writes again.
+func TestStalledSwitchoverReportsNoFalseSuccess(t *testing.T) {
+	suite.Slow(t)
+	for n, stalled := 1, true; stalled && !t.Failed(); n++ {
+		stalled = false
+		runScenario(t, config.Shared, func(s *scenario) {
+			for _, replica := range s.nodes[1:] {
+				s.setLag(replica, 300*ms, time.Minute)
+			}
+			s.keepWriting(1)
+			s.net.Sleep(time.Second)
+			steps := 0
+			s.afterStep = func(p *process, _ string) {
+				if p.switchover != nil && s.first.WritesPaused() && s.first.IsMaster() {
+					if steps++; steps == n {
+						stalled = true
+						p.sim.StallReaders(700 * ms)
+					}
+				}
+			}
+			s.switchOver(false)
+			s.net.Sleep(2 * time.Second)
+			s.expectNoLostWrite()
+			s.require(stalled || n > 1, "the switchover takes no step during a pause")
+		}, withProcedures, withHoldfasts(2), withDefaultTimeouts)
+	}
+}
