@@ -139,8 +139,8 @@ func (s *switchover) follow(c *node.Conn, addr string) error {
 	return nil
 }
 
-// awaitSelection waits until it can set s.selected. The selection changes the
-// View, because it sets Overtaken.
+// awaitSelection waits until it can set s.selected. The selection changes no View if a probe has
+// already found the old master demoted, so it also polls.
 func (s *switchover) awaitSelection(ctx context.Context, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -153,9 +153,7 @@ func (s *switchover) awaitSelection(ctx context.Context, deadline time.Time) err
 		case v.Serving() || v.Master != s.oldView.Master:
 			return errors.New("the failover ended before holdfast saw a replica selected")
 		}
-		select {
-		case <-v.Superseded():
-		case <-ctx.Done():
+		if !sleep(ctx, 2*time.Millisecond, v.Superseded()) {
 			return errors.New("no replica was selected in time")
 		}
 	}

@@ -141,8 +141,7 @@ func TestLateDemotionIsReportedWithItsCopies(t *testing.T) {
 	suite.Slow(t)
 	for reason, denied := range map[string]string{"(--late-demotion)": "", "'replicaof' command": "-replicaof", "'client|kill' command": "-client|kill"} {
 		t.Run(reason, func(t *testing.T) {
-			user := []string{"--user", "holdfast", "on", ">secret", "~*", "&*", "+@all", cmp.Or(denied, "+ping")}
-			env := startEnvWithNodeArgs(t, "redis: {username: holdfast, password: secret}\n", user...)
+			env := startEnvWithout(t, "-client|pause", cmp.Or(denied, "+ping")) // a pause sometimes avoids the copy
 			var args []string
 			if denied == "" {
 				args = []string{"--late-demotion"}
