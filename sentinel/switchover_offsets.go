@@ -18,6 +18,11 @@ func (s *switchover) syncTimeout() time.Duration {
 	return replicaSyncTimeout
 }
 
+// pauseLimit is syncTimeout, plus as much again for a late PING if down-after-milliseconds allows.
+func (s *switchover) pauseLimit() time.Duration {
+	return max(s.syncTimeout(), min(2*replicaSyncTimeout, s.downAfter()*3/4))
+}
+
 // checkCatchUp finds a replica that is too slow before any client has to wait for it.
 func (s *switchover) checkCatchUp(ctx context.Context) error {
 	_, err := s.catchUp(ctx)
@@ -56,7 +61,7 @@ func (s *switchover) catchUp(ctx context.Context) (int64, error) {
 	// lacks no write, but the old master would need a full copy.
 	if s.pause.holds() {
 		if now, err := s.queryMaster(master); err == nil && now.Offset > target.Offset {
-			_ = s.awaitCandidates(ctx, now, deadline)
+			_ = s.awaitCandidates(ctx, now, deadline.Add(s.pauseLimit()-s.syncTimeout()))
 		}
 	}
 	return target.Offset, ctx.Err()

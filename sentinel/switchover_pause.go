@@ -79,7 +79,7 @@ func pauseCommand(d time.Duration) []string {
 // pauseWrites pauses the master's writes until one period after s.pause.stop.
 func (s *switchover) pauseWrites(ctx context.Context) error {
 	period := min(maxPausePeriod, s.downAfter()/2).Truncate(time.Millisecond)
-	ctx, cancel := context.WithTimeout(ctx, s.syncTimeout()+period)
+	ctx, cancel := context.WithTimeout(ctx, s.pauseLimit()+period)
 	c, err := s.connectOldMaster(ctx)
 	if err != nil {
 		cancel()

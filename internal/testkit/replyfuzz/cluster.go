@@ -167,7 +167,11 @@ func (c *Cluster) sentinelReply(addr string, args []string, out chan string) str
 	case "SENTINEL GET-MASTER-ADDR-BY-NAME":
 		return list("127.0.0.1 %d", master)
 	case "SENTINEL MASTER":
-		return list("config-epoch %d flags master failover-state %s quorum 2 num-slaves 1 down-after-milliseconds 30000 last-ping-sent 0 last-ok-ping-reply 10 role-reported master role-reported-time 99000", master, stage)
+		flags := "master"
+		if c.crashed && !c.promoted() {
+			flags += ",disconnected"
+		}
+		return list("config-epoch %d flags %s failover-state %s quorum 2 num-slaves 1 down-after-milliseconds 30000 last-ping-sent 0 last-ok-ping-reply 10 role-reported master role-reported-time 99000", master, flags, stage)
 	case "SENTINEL REPLICAS", "SENTINEL SLAVES":
 		return array(list("ip 127.0.0.1 port %d flags %s role-reported slave master-link-status ok master-host 127.0.0.1 master-port %d slave-priority %s slave-repl-offset 100 info-refresh 10 last-ok-ping-reply 10",
 			replica, flags, master, c.settings["replica-priority"]))
@@ -237,7 +241,7 @@ func (c *Cluster) nodeReply(addr string, args []string) string {
 		if role == "master" {
 			return lines("role:master connected_slaves:1 min_slaves_good_slaves:1 slave0:ip=127.0.0.1,port=%d,state=online,offset=%d,lag=0 %s", replica, offset, history)
 		}
-		return lines("role:slave master_host:127.0.0.1 master_port:%d master_link_status:%s slave_repl_offset:100 slave_priority:100 slave_read_only:1 %s", master, c.link("up", "down"), history)
+		return lines("role:slave master_host:127.0.0.1 master_port:%d master_link_status:%s slave_repl_offset:100 slave_priority:100 slave_read_only:1 %s", master, c.link("up", "down master_link_down_since_seconds:0"), history)
 	case "INFO persistence", "INFO keyspace", "INFO memory", "INFO clients", "INFO stats", "INFO modules":
 		return lines("loading:0 db0:keys=%d,expires=0 used_memory:9 maxmemory:1000 maxmemory_policy:allkeys-lru connected_clients:3 sync_full:1 module:name=search,ver=1", offset)
 	case "CONFIG GET":
