@@ -28,7 +28,8 @@ func (m *Machine) attemptDeadline() (deadline time.Time) {
 	for addr, s := range m.sentinels {
 		// Ignore attempts that began before the last change of master, and so ended with it. A
 		// Sentinel that is cut off from the others keeps retrying.
-		if s.failoverStartedAt.After(m.masterChangedAt) && !m.foreign[addr] {
+		isLate := s.failoverEpoch != 0 && s.failoverEpoch <= m.epoch // a poll was faster than the event
+		if s.failoverStartedAt.After(m.masterChangedAt) && !isLate && !m.foreign[addr] {
 			deadline = laterOf(deadline, s.failoverStartedAt.Add(m.opts.FenceTimeout))
 		}
 	}
