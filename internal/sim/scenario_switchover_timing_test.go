@@ -82,3 +82,12 @@ func TestSwitchoverLetsWatchTransactionsFinish(t *testing.T) {
 		}
 	}, withProcedures)
 }
+
+// After a late demotion, the only other node stays a master for ten seconds.
+func TestSwitchoverEndsWhenWritesWork(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		err := s.switchOver(true).err
+		s.require(err == nil, "the switchover fails: %v", err)
+		s.dial().doExpect("SET k v", replyOK)
+	}, withProcedures, func(s *settings) { s.nodes, s.minReplicas = 2, 1 })
+}

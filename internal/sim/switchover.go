@@ -20,6 +20,7 @@ type switchover struct {
 	endedAt      time.Duration
 	asked        bool // it has sent SENTINEL FAILOVER
 	disconnected bool // a connection to the master broke before the demotion was due
+	writable     bool // the promoted node would have accepted a write
 	done         bool
 	reported     bool // its process was alive at its end
 	err          error
@@ -38,6 +39,7 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 	s, end := &switchover{lateDemotion: lateDemotion, startedAt: w.net.Now()}, w.disturb(unsettled)
 	p.switchover = s
 	w.watchFullCopies(p, s)
+	w.poll(func() bool { return s.done || w.sawWritableSuccessor(s) })
 	w.net.Go(func() {
 		p.running.Go(func() {
 			err := p.group.Switchover(p.ctx, sentinel.Switchover{
@@ -67,10 +69,26 @@ func (w *world) startSwitchover(h *holdfast, lateDemotion bool) *switchover {
 	return s
 }
 
-// checkPromoted checks that a switchover that has just succeeded has promoted a replica.
+// promotionSince returns the last failover that has promoted a replica since s began, or nil.
+func (w *world) promotionSince(s *switchover) *failover {
+	return w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never })
+}
+
+// sawWritableSuccessor remembers the result, because the node may fail before s can report.
+func (w *world) sawWritableSuccessor(s *switchover) bool {
+	if f := w.promotionSince(s); f != nil && !s.writable {
+		n := f.New.(*node)
+		s.writable = n.Running() && n.IsMaster() && !n.LacksReplicas()
+	}
+	return s.writable
+}
+
+// checkPromoted checks that a switchover that has just succeeded has promoted a replica that accepts writes.
 func (w *world) checkPromoted(p *process, s *switchover) {
-	if w.lastFailover(func(f *failover) bool { return s.startedAt <= f.promotion() && f.promotion() != never }) == nil {
+	if w.promotionSince(s) == nil {
 		w.report(violation, "no-master", "the switchover of %s succeeds without a promotion", p.name)
+	} else if !w.sawWritableSuccessor(s) {
+		w.report(violation, "no-master", "the switchover of %s succeeds, but the new master refuses writes", p.name)
 	}
 }
 

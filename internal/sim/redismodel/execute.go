@@ -46,7 +46,7 @@ func (c *Conn) refusal(cmd *command, f flags) string {
 		return errNoAuth
 	case f&notInMulti != 0 && c.tx != nil:
 		return failure("Command not allowed inside a transaction")
-	case f&writes != 0 && n.lacksReplicas():
+	case f&writes != 0 && n.LacksReplicas():
 		return errNoReplicas
 	case f&writes != 0 && !n.IsMaster():
 		return errReadOnly

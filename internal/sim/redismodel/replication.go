@@ -159,8 +159,8 @@ func (n *Node) stale() bool {
 	return !n.IsMaster() && !n.LinkUp() && n.config["replica-serve-stale-data"] == "no"
 }
 
-// lacksReplicas reports whether the node answers -NOREPLICAS.
-func (n *Node) lacksReplicas() bool {
+// LacksReplicas reports whether the node answers -NOREPLICAS.
+func (n *Node) LacksReplicas() bool {
 	required := n.setting("min-replicas-to-write")
 	return required > 0 && n.IsMaster() && n.setting("min-replicas-max-lag") > 0 && n.goodReplicas() < required
 }

@@ -107,7 +107,7 @@ func (c *Conn) callFromScript(s scriptCall, args ...string) string {
 		return failure("Write commands are not allowed from read-only scripts.")
 	case !n.IsMaster():
 		return errReadOnly
-	case n.lacksReplicas():
+	case n.LacksReplicas():
 		return errNoReplicas
 	}
 	return cmd.run(c, args)
