@@ -150,7 +150,10 @@ func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Conf
 			}
 			_, err := c.Do("SENTINEL", "CKQUORUM", master)
 			if err == nil && cfg.Failover.OnCrash != config.OnCrashRequest {
-				err = rights.CheckFailover(c)
+				err = rights.CheckSentinel(c, "FAILOVER")
+			}
+			if err == nil {
+				checkOptionalRights(l, cfg.Sentinel, c, master, s.Address)
 			}
 			return err
 		})
@@ -162,6 +165,22 @@ func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Conf
 				s.Address, cmp.Or(cfg.Sentinel.Username, "default"), err)
 			suggestSwitchoverRights(trouble, cfg.Sentinel, s.Address)
 		}
+	}
+}
+
+// checkOptionalRights checks the rights on the Sentinel at c without which a switchover protects less.
+func checkOptionalRights(l *troubleList, cfg config.Sentinel, c *node.Conn, master, addr string) {
+	var rules, purposes []string
+	if rights.IsForbidden(rights.CheckSentinelSet(c)) {
+		rules, purposes = append(rules, "+sentinel|set"), append(purposes, "keep errors from the clients of other holdfasts")
+	}
+	if rights.IsForbidden(rights.CheckSentinel(c, "RESET")) {
+		rules, purposes = append(rules, "+sentinel|reset"), append(purposes, "abort a failover that is stuck")
+	}
+	if len(rules) > 0 {
+		trouble := l.add("rights-missing", master, addr, "Sentinel %s: user %s lacks %s, which \"holdfast switchover\" needs to %s; grant that as a user that may run ACL SETUSER",
+			addr, cmp.Or(cfg.Username, "default"), strings.Join(rules, " and "), strings.Join(purposes, " and to "))
+		suggestSentinelRights(trouble, cfg, addr, rules...)
 	}
 }
 

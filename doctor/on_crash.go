@@ -106,25 +106,20 @@ func (p *NodePoller) checkLeaseRights(ctx context.Context, l *troubleList, n Nod
 
 // missingRestartRights returns the rights that holdfast lacks to pause and demote n.
 func (p *NodePoller) missingRestartRights(ctx context.Context, n Node) (missing []string) {
-	_ = p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
-		if _, err := c.Do("MULTI"); err != nil { // the commands are only queued
-			return err
+	for _, need := range []struct{ right, command string }{
+		{"+client|pause", "CLIENT PAUSE 0"}, {"+client|kill", "CLIENT KILL TYPE normal"}, {"+replicaof", "REPLICAOF NO ONE"}, {"+config|rewrite", "CONFIG REWRITE"},
+	} {
+		check := func(c *node.Conn) error { return rights.CheckCommands(c, strings.Fields(need.command)) }
+		if rights.IsForbidden(p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, check)) {
+			missing = append(missing, need.right)
 		}
-		for _, need := range []struct{ right, command string }{
-			{"+client|pause", "CLIENT PAUSE 0"}, {"+client|kill", "CLIENT KILL TYPE normal"}, {"+replicaof", "REPLICAOF NO ONE"}, {"+config|rewrite", "CONFIG REWRITE"},
-		} {
-			if _, err := c.Do(strings.Fields(need.command)...); rights.IsForbidden(err) {
-				missing = append(missing, need.right)
-			}
-		}
-		return nil
-	})
+	}
 	return missing
 }
 
 // checkFailoverRight checks that holdfast's user may send SENTINEL FAILOVER on c.
 func checkFailoverRight(l *troubleList, cfg config.Sentinel, c *node.Conn, master, addr string) {
-	if err := rights.CheckFailover(c); rights.IsForbidden(err) {
+	if err := rights.CheckSentinel(c, "FAILOVER"); rights.IsForbidden(err) {
 		trouble := l.add("request-forbidden", master, addr, "Sentinel %s: user %s may not request a failover (%v), which failover.on_crash: request needs; grant it as a user that may run ACL SETUSER",
 			addr, cmp.Or(cfg.Username, "default"), err)
 		suggestSwitchoverRights(trouble, cfg, addr)

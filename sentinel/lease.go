@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"holdfast/internal/rights"
 	"holdfast/node"
 )
 
@@ -38,7 +39,7 @@ func (p prober) checkLease(ctx context.Context, addr string) error {
 		if count, err = c.Do("PUBSUB", "NUMSUB", leaseChannel); err != nil {
 			return err
 		}
-		return checkRights(c, []string{"SUBSCRIBE", leaseChannel})
+		return rights.CheckCommands(c, []string{"SUBSCRIBE", leaseChannel})
 	})
 	if err != nil {
 		return fmt.Errorf("the lease on %s cannot be taken: %w", addr, err)

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
@@ -24,30 +25,30 @@ func (s *switchover) notifyOthers(ctx context.Context) {
 	var renewing sync.WaitGroup
 	s.stopNotices = cancel
 	s.undo = append(s.undo, renewing.Wait, cancel)
-	if err := s.sendNotice(ctx, s.Master); err != nil {
+	if err := s.sendNotice(ctx); err != nil {
 		s.warnOfNoNotice(err)
 	} else {
 		s.notified = true
 		s.progressf("notified: other holdfasts are asked to hold their commands")
 		renewing.Go(func() {
 			for sleep(ctx, machine.NoticePeriod/2, nil) {
-				_ = s.sendNotice(ctx, s.Master) // the pause still prevents a loss
+				_ = s.sendNotice(ctx) // the pause still prevents a loss
 			}
 		})
 	}
 	sleep(ctx, noticeLead, nil)
 }
 
-func (s *switchover) sendNotice(ctx context.Context, master string) error {
+func (s *switchover) sendNotice(ctx context.Context) error {
 	return s.g.withSentinel(ctx, s.via, func(c *node.Conn) error {
-		_, err := c.Do(append([]string{"SENTINEL", "SET", master}, strings.Fields(machine.NoticeSetting)...)...)
+		_, err := c.Do(append([]string{"SENTINEL", "SET", s.Master}, strings.Fields(machine.NoticeSetting)...)...)
 		return err
 	})
 }
 
-// checkNoticeRight is for a dry run. Sentinel checks the right before it looks for the master.
+// checkNoticeRight is for a dry run.
 func (s *switchover) checkNoticeRight(ctx context.Context) {
-	if err := s.sendNotice(ctx, ""); err != nil && strings.Contains(err.Error(), "NOPERM") {
+	if err := s.g.withSentinel(ctx, s.via, rights.CheckSentinelSet); err != nil {
 		s.warnOfNoNotice(err)
 	}
 }

@@ -18,7 +18,7 @@ func (s *switchover) checkLeader(ctx context.Context) error {
 			return err
 		}
 		command = "FAILOVER"
-		return rights.CheckFailover(c)
+		return rights.CheckSentinel(c, "FAILOVER")
 	})
 	switch {
 	case rights.IsForbidden(err):

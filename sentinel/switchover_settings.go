@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/rights"
 	"holdfast/node"
 )
 
@@ -28,31 +29,14 @@ func (s *switchover) checkSettings(ctx context.Context) error {
 	if err == nil && value != fmt.Sprint(targetPriority) {
 		err = s.checkRights(ctx, s.target, []string{"CONFIG", "SET", prioritySetting, value})
 	}
-	if err != nil && !errors.Is(err, errNoMulti) {
+	if err != nil && !errors.Is(err, rights.ErrNoMulti) {
 		return fmt.Errorf("cannot change %s on %w", prioritySetting, err)
 	}
 	return nil
 }
 
 func (s *switchover) checkRights(ctx context.Context, addr string, commands ...[]string) error {
-	return s.withConn(ctx, addr, func(c *node.Conn) error { return checkRights(c, commands...) })
-}
-
-var errNoMulti = errors.New("MULTI failed")
-
-// checkRights queues commands in a transaction that it never executes, so c must be closed next.
-// Redis checks names and ACLs when it queues a command.
-func checkRights(c *node.Conn, commands ...[]string) error {
-	if _, err := c.Do("MULTI"); err != nil {
-		return fmt.Errorf("%w: %w", errNoMulti, err)
-	}
-	for _, command := range commands {
-		// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
-		if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
-			return err
-		}
-	}
-	return nil
+	return s.withConn(ctx, addr, func(c *node.Conn) error { return rights.CheckCommands(c, commands...) })
 }
 
 // retry calls attempt until it succeeds, for up to restoreTimeout, even if the switchover was cancelled.

@@ -5,6 +5,8 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -18,15 +20,36 @@ func IsForbidden(err error) bool {
 	return node.Refused(err) && (strings.Contains(err.Error(), "NOPERM") || strings.Contains(err.Error(), "NOAUTH"))
 }
 
-// CheckFailover returns the refusal if the user of c may not send SENTINEL FAILOVER. It names a master
-// that does not exist, which Sentinel looks up only after it has checked the ACL.
-func CheckFailover(c *node.Conn) error {
-	_, err := c.Do("SENTINEL", "FAILOVER", "holdfast-check-"+rand.Text())
+// ErrNoMulti means that CheckCommands could not check anything.
+var ErrNoMulti = errors.New("MULTI failed")
+
+// CheckCommands queues commands in a transaction that it never executes, so c must be closed next.
+// Redis checks names and ACLs when it queues a command.
+func CheckCommands(c *node.Conn, commands ...[]string) error {
+	if _, err := c.Do("MULTI"); err != nil {
+		return fmt.Errorf("%w: %w", ErrNoMulti, err)
+	}
+	for _, command := range commands {
+		// Redis 7.0 queues no command while it is over its maxmemory, but checks that last.
+		if _, err := c.Do(command...); err != nil && !strings.HasPrefix(err.Error(), "OOM ") {
+			return err
+		}
+	}
+	return nil
+}
+
+// CheckSentinel returns the refusal if the user of c may not send SENTINEL subcommand NAME args. It names
+// a master that does not exist, which Sentinel looks up only after it has checked the ACL.
+func CheckSentinel(c *node.Conn, subcommand string, args ...string) error {
+	_, err := c.Do(append([]string{"SENTINEL", subcommand, "holdfast-check-" + rand.Text()}, args...)...)
 	if node.Refused(err) && !IsForbidden(err) {
 		return nil
 	}
 	return err
 }
+
+// CheckSentinelSet is CheckSentinel for SET, whose arguments are counted before the ACL is checked.
+func CheckSentinelSet(c *node.Conn) error { return CheckSentinel(c, "SET", "option", "value") }
 
 // ReplicaLogin returns the login with which a node connects to its master, if its settings show it.
 func ReplicaLogin(settings map[string]string) (login config.Login, known bool) {
