@@ -65,6 +65,8 @@ type switchover struct {
 	candidates    []machine.Probe // replicas that Sentinel may promote
 	target        string          // the candidate that it should promote; "" for any
 	ackedOffset   int64           // offset that all candidates had reached before the failover
+	lacksPing     bool            // a candidate then lacked a later PING of the master
+	leaseAddr     string          // the replica that has the lease
 	via           string          // address of the Sentinel that will start the failover
 	undo          []func()        // called in reverse order
 	demoted       bool            // holdfast demoted the old master
@@ -229,12 +231,7 @@ func (s *switchover) failOver(ctx context.Context) error {
 		return fmt.Errorf("the Sentinel at %s is unreachable: %w", s.via, err)
 	}
 	defer leader.Close()
-	if s.pauses {
-		if err := s.pauseWrites(ctx); err != nil {
-			return err
-		}
-	}
-	if err := s.awaitOffsets(ctx); err != nil {
+	if err := s.pauseAndCatchUp(ctx); err != nil {
 		return err
 	}
 	if err := s.requestFailover(leader); err != nil {
@@ -244,6 +241,7 @@ func (s *switchover) failOver(ctx context.Context) error {
 	if !s.LateDemotion {
 		err := s.demoteEarly(ctx, master, deadline)
 		if err == nil {
+			s.stopNotices() // a replica accepts no writes
 			return s.finishEarly(ctx, deadline)
 		}
 		s.progressf("%s was not demoted before the promotion, so the other nodes will probably need a full copy: %v", s.oldView.Master, err)
@@ -268,7 +266,8 @@ func (s *switchover) connectOldMaster(ctx context.Context) (*node.Conn, error) {
 // requestFailover returns nil if the Sentinel may have started the failover.
 func (s *switchover) requestFailover(leader *node.Conn) error {
 	if s.pauses && !s.pause.holds() {
-		return fmt.Errorf("the pause of %s was not renewed in time, so the replicas may lack writes", s.master.Addr)
+		return fmt.Errorf("the pause of %s was not renewed in time, so the replicas may lack writes; a pause lasts %v, "+
+			"and without --force at most half of down-after-milliseconds", s.master.Addr, s.pause.period)
 	}
 	if st := s.t.snapshot.Load(); st.View.Master != s.oldView.Master || st.Candidate != "" || st.Sentinels.IsFailingOver() {
 		return errors.New("another failover has begun")
@@ -283,15 +282,18 @@ func (s *switchover) requestFailover(leader *node.Conn) error {
 		s.progressf("sent SENTINEL FAILOVER to %s", s.via)
 	}
 	s.requested = true
-	s.stopNotices() // the election fences the other holdfasts
 	return nil
 }
 
 // finishLate waits for the new master, and then demotes the old one if its writers are fenced.
 func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
+	s.LateDemotion = true
 	err := s.awaitNewMaster(ctx, deadline)
 	if errors.Is(err, errMasterTimeout) {
-		s.awaitAnnouncement(ctx, deadline) // if ctx is done, the failover still gets time to finish
+		s.awaitAnnouncement(ctx, deadline)                            // if ctx is done, the failover still gets time to finish
+		if !s.FenceWriters && s.t.View().Master == s.oldView.Master { // only the notices still stop other writers
+			s.unprotected = fmt.Sprintf("%s was still a master after failover.fence_timeout, and may have had other writers", s.oldView.Master)
+		}
 		if pending := s.settleFailover(ctx); pending != nil {
 			return fmt.Errorf("%w; if it does, what %s accepts until then is lost", pending, s.oldView.Master)
 		}

@@ -34,7 +34,7 @@ func (s *switchover) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.via, s.master, s.candidates = plan.Sentinel, state.Nodes[s.oldView.Master], plan.Candidates
+	s.via, s.leaseAddr, s.master, s.candidates = plan.Sentinel, plan.LeaseReplica, state.Nodes[s.oldView.Master], plan.Candidates
 	if err := s.checkLeader(ctx); err != nil {
 		return err
 	}

@@ -69,7 +69,9 @@ func (s *switchover) finishEarly(ctx context.Context, deadline time.Time) error 
 	}
 	announced := s.awaitAnnouncement(ctx, deadline)
 	if announced == "" {
-		if pending := s.settleFailover(ctx); pending != nil {
+		if pending := s.settleFailover(ctx); errors.Is(pending, errAbortRefused) {
+			return s.finishWithoutAbort(ctx)
+		} else if pending != nil {
 			return fmt.Errorf("%w, so %s stays a replica and there is no master; wait for the Sentinels to fail over, or restart that Sentinel and, "+
 				"if they all still name %[2]s as master, run %s NO ONE on it", pending, s.oldView.Master, nameIn(s.master.Version, "REPLICAOF"))
 		}

@@ -5,18 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	"holdfast/sentinel/internal/machine"
 )
 
 // takeLease keeps other holdfasts from starting a failover during the switchover. With Force it
 // waits for the holder, but for only half of the timeout: the subscription of a machine that has
 // lost power lasts for minutes.
 func (s *switchover) takeLease(ctx context.Context) error {
-	addr := s.candidates[0].Addr // if all replicas are hidden
-	if listed := (machine.Failure{}).LiveReplicas(s.t.snapshot.Load().Nodes); len(listed) > 0 {
-		addr = listed[0].Address
-	}
+	addr := s.leaseAddr
 	err := s.tryLease(ctx, addr)
 	if errors.Is(err, errLeaseTaken) && s.Force && !s.DryRun {
 		s.progressf("waiting for the failover that another holdfast is starting")

@@ -19,7 +19,8 @@ import (
 // requests that confirm them. It is as much as Sentinel leaves between its election and the promotion.
 const noticeLead = 100 * time.Millisecond
 
-// notifyOthers makes the other holdfasts hold their clients until shortly after s.stopNotices.
+// notifyOthers makes the other holdfasts hold their clients until shortly after s.stopNotices, or until
+// the master changes.
 func (s *switchover) notifyOthers(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
@@ -31,7 +32,7 @@ func (s *switchover) notifyOthers(ctx context.Context) {
 		s.notified = true
 		s.progressf("notified: other holdfasts are asked to hold their commands")
 		renewing.Go(func() {
-			for sleep(ctx, machine.NoticePeriod/2, nil) {
+			for sleep(ctx, machine.NoticePeriod/2, nil) && s.t.View().Master == s.oldView.Master {
 				_ = s.sendNotice(ctx) // the pause still prevents a loss
 			}
 		})

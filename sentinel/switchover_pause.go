@@ -20,14 +20,16 @@ import (
 // down-after-milliseconds could start a second failover.
 
 const (
-	maxPausePeriod    = 500 * time.Millisecond
+	pausePeriod       = 500 * time.Millisecond
+	maxPauses         = 3
 	renewalsPerPeriod = 5
 )
 
 // writePause is a running pause. Its methods may be called on nil, which stands for no pause.
 type writePause struct {
-	until atomic.Pointer[time.Time] // it lasts at least until then, without a gap since it began
-	end   func()
+	until  atomic.Pointer[time.Time] // it lasts at least until then, without a gap since it began
+	period time.Duration
+	end    func()
 }
 
 // holds reports whether the master has executed no write since the pause began.
@@ -76,17 +78,45 @@ func pauseCommand(d time.Duration) []string {
 	return []string{"CLIENT", "PAUSE", strconv.FormatInt(d.Milliseconds(), 10), "WRITE"}
 }
 
-// pauseWrites pauses the master's writes until one period after s.pause.stop.
-func (s *switchover) pauseWrites(ctx context.Context) error {
-	period := min(maxPausePeriod, s.downAfter()/2).Truncate(time.Millisecond)
-	ctx, cancel := context.WithTimeout(ctx, s.pauseLimit()+period)
+// pauseAndCatchUp lets the candidates catch up with the paused master. It starts again if the pause was
+// not renewed in time, as during a fork, or if a PING came too late for them.
+func (s *switchover) pauseAndCatchUp(ctx context.Context) error {
+	if !s.pauses {
+		return s.awaitOffsets(ctx)
+	}
+	for attempt := 1; ; attempt++ {
+		if err := s.pauseWrites(ctx, time.Duration(attempt)*pausePeriod); err != nil {
+			return err
+		}
+		if err := s.awaitOffsets(ctx); err != nil || attempt == maxPauses || s.pause.holds() && !s.lacksPing {
+			return err
+		}
+		s.progressf("%s may have got ahead of its replicas; pausing it again", s.master.Addr)
+		s.pause.stop()
+		if !sleep(ctx, s.pause.period+retryInterval, nil) { // the Sentinels get their replies between two pauses
+			return fmt.Errorf("the replicas did not catch up with %s: %w", s.master.Addr, ctx.Err())
+		}
+	}
+}
+
+// pauseWrites pauses the master's writes until about one period after s.pause.stop.
+func (s *switchover) pauseWrites(ctx context.Context, period time.Duration) error {
+	ctx, cancel := context.WithCancel(ctx)
+	start := time.Now()
 	c, err := s.connectOldMaster(ctx)
 	if err != nil {
 		cancel()
 		return err
 	}
+	// A period must outlast two round trips, and connecting takes at least that long.
+	if period = max(period, time.Since(start)*3/2); !s.Force {
+		period = min(period, s.downAfter()/2)
+	}
+	period = period.Truncate(time.Millisecond)
+	limit := time.AfterFunc(s.pauseLimit()+period, cancel)
 	var renewing sync.WaitGroup
-	p := &writePause{end: sync.OnceFunc(func() {
+	p := &writePause{period: period, end: sync.OnceFunc(func() {
+		limit.Stop()
 		cancel()
 		renewing.Wait()
 		c.Close()

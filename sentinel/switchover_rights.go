@@ -17,6 +17,9 @@ func (s *switchover) checkLeader(ctx context.Context) error {
 		if _, err := c.Do("SENTINEL", command, s.Master); err != nil {
 			return err
 		}
+		if rights.IsForbidden(rights.CheckSentinel(c, "RESET")) {
+			s.progressf("warning: without +sentinel|reset on %s, holdfast cannot abort a failover that is stuck, and a later promotion could lose writes", s.via)
+		}
 		command = "FAILOVER"
 		return rights.CheckSentinel(c, "FAILOVER")
 	})
@@ -57,7 +60,7 @@ func (s *switchover) tryOldMasterLogin(ctx context.Context) error {
 		return fmt.Errorf("cannot read the masterauth of %w", err)
 	}
 	if !known {
-		s.progressf("cannot tell in advance whether %s can follow its successor: holdfast may not read its masterauth (CONFIG GET)", s.master.Addr)
+		s.progressf("warning: cannot tell in advance whether %s can follow its successor: holdfast may not read its masterauth (CONFIG GET)", s.master.Addr)
 		return nil
 	}
 	for _, candidate := range s.candidates {

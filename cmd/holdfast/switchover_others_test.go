@@ -176,18 +176,18 @@ redis: {username: lean, password: x}
 	}
 }
 
-func TestSwitchoverWarnsIfItCannotNotifyOthers(t *testing.T) {
+func TestSwitchoverWarnsOfMissingSentinelRights(t *testing.T) {
 	suite.Slow(t)
 	env := startSwitchoverEnv(t, "")
-	if _, output := env.switchover("--dry-run"); strings.Contains(output, "+sentinel|set") {
-		t.Error("a warning although holdfast has the right")
+	if _, output := env.switchover("--dry-run"); strings.Contains(output, "+sentinel|") {
+		t.Error("a warning although holdfast has the rights")
 	}
 	for _, sentinel := range env.Sentinels {
-		mustDo(t, sentinel, "ACL", "SETUSER", "default", "-sentinel|set")
+		mustDo(t, sentinel, "ACL", "SETUSER", "default", "-sentinel|set", "-sentinel|reset")
 	}
 	for _, args := range [][]string{{"--dry-run"}, nil} {
-		if code, output := env.switchover(args...); code != exitOK || !strings.Contains(output, "+sentinel|set") {
-			t.Errorf("%v: exit code %d, want 0 and a warning", args, code)
+		if code, output := env.switchover(args...); code != exitOK || !strings.Contains(output, "+sentinel|set") || !strings.Contains(output, "+sentinel|reset") {
+			t.Errorf("%v: exit code %d, want 0 and two warnings", args, code)
 		}
 	}
 }

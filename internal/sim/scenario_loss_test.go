@@ -215,14 +215,28 @@ func TestSwitchoverWithLagNeedsNoFullCopy(t *testing.T) {
 	}, withProcedures)
 }
 
+// The replica runs its promotion when it wakes up, whether or not the failover was aborted.
 func TestSwitchoverHoldsWhilePromotionIsPending(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) {
-		s.keepWriting(0)
-		s.whenSelected(func(f *sentinelmodel.Failover) { s.injectFreeze(f.New.(*node), s.fenceTimeout()+2*time.Second) })
-		err := s.switchOver(false).err
-		s.require(err == nil && s.master() != s.first, "the switchover fails: %v", err)
-		s.expectNoLostWrite()
-	}, withProcedures, func(s *settings) { s.sentinel.DownAfter, s.sentinel.FailoverTimeout = 30*time.Second, time.Minute })
+	for name, test := range map[string]struct {
+		option
+		aborts bool
+	}{
+		"no right to abort": {withoutReset, false},
+		"one Sentinel":      {func(s *settings) { s.sentinels, s.sentinel.Quorum = 1, 1 }, false},
+		"abort":             {func(*settings) {}, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runScenario(t, config.Shared, func(s *scenario) {
+				s.keepWriting(0)
+				s.whenSelected(func(f *sentinelmodel.Failover) { s.injectFreeze(f.New.(*node), s.fenceTimeout()+2*time.Second) })
+				err := s.switchOver(false).err
+				s.net.Sleep(3 * time.Second)
+				s.require(s.net.Await(time.Minute, s.healthy), "the cluster does not recover")
+				s.require((err != nil) == test.aborts && (s.master() == s.first) == test.aborts, "the master is %s, and the result %v", s.master().Host.Name, err)
+				s.expectNoLostWrite()
+			}, withProcedures, withDefaultTimeouts, test.option)
+		})
+	}
 }
 
 func TestSwitchoverFailsIfSelectedReplicaRestartsEmpty(t *testing.T) {

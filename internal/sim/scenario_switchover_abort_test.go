@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -29,7 +30,9 @@ func TestFailedSwitchoverPreventsLaterPromotion(t *testing.T) {
 			t.Run(fmt.Sprint(name, " late=", late), func(t *testing.T) {
 				runScenario(t, config.Shared, func(s *scenario) {
 					s.whenSelected(func(f *sentinelmodel.Failover) { fail(s, f.New.(*node)) })
-					s.require(s.switchOver(late).err != nil, "the switchover reports success")
+					run := s.switchOver(late)
+					s.require(run.err != nil, "the switchover reports success")
+					s.require(run.endedAt-run.startedAt < 10*time.Second, "clients were held for %v", run.endedAt-run.startedAt)
 					s.awaitServing(s.first)
 					s.dial().doExpect("SET k v", replyOK)
 					s.net.Sleep(10 * time.Second)
@@ -38,6 +41,44 @@ func TestFailedSwitchoverPreventsLaterPromotion(t *testing.T) {
 				}, withProcedures, withDefaultTimeouts)
 			})
 		}
+	}
+}
+
+func withoutReset(s *settings) { s.sentinel.DenyReset = true }
+
+// No Sentinel would ever promote the old master again.
+func TestSwitchoverThatCannotAbortLeavesAMaster(t *testing.T) {
+	suite.Slow(t)
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.whenSelected(func(f *sentinelmodel.Failover) { s.killNode(f.New.(*node), 4*time.Minute, redismodel.AppendOnly) })
+		err := s.switchOver(false).err
+		s.require(strings.Contains(fmt.Sprint(err), "may still promote"), "the result is %v", err)
+		s.awaitServing(s.first)
+		s.dial().doExpect("SET k v", replyOK)
+	}, withProcedures, withDefaultTimeouts, withoutReset, func(s *settings) { s.nodes = 2 })
+}
+
+// The promotion comes after fence_timeout, while the old master has its role.
+func TestSlowSwitchoverHoldsOtherHoldfast(t *testing.T) {
+	suite.Slow(t)
+	for _, late := range []bool{false, true} {
+		t.Run(fmt.Sprint("late=", late), func(t *testing.T) {
+			runScenario(t, config.Shared, func(s *scenario) {
+				s.keepWriting(1)
+				s.net.Sleep(time.Second)
+				s.whenSelected(func(f *sentinelmodel.Failover) {
+					if late {
+						s.injectFreeze(f.New.(*node), 8*time.Second)
+					} else {
+						s.killNode(f.New.(*node), 8*time.Second, redismodel.AppendOnly)
+					}
+				})
+				s.require(s.switchOver(late).err != nil, "the switchover reports success, although it has not stopped all writers")
+				s.net.Sleep(15 * time.Second)
+				s.require(s.master() != s.first, "no replica was promoted")
+				s.expectNoLostWrite()
+			}, withProcedures, withDefaultTimeouts, withoutReset, withHoldfasts(2))
+		})
 	}
 }
 

@@ -91,3 +91,33 @@ func TestSwitchoverEndsWhenWritesWork(t *testing.T) {
 		s.dial().doExpect("SET k v", replyOK)
 	}, withProcedures, func(s *settings) { s.nodes, s.minReplicas = 2, 1 })
 }
+
+// A fork or a slow command keeps the master from renewing its pause.
+func TestSwitchoverSurvivesStallOfPausedMaster(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.delayReplicas(300 * ms)
+		s.keepWriting(1)
+		s.net.Sleep(time.Second)
+		run := s.startSwitchover(s.holdfasts[0], false)
+		s.await("the pause", s.first.WritesPaused)
+		s.injectFreeze(s.first, 550*ms)
+		s.require(s.net.Await(time.Minute, func() bool { return run.done }) && run.err == nil, "the switchover fails: %v", run.err)
+		s.expectNoLostWrite()
+	}, withProcedures, withDefaultTimeouts, withHoldfasts(2))
+}
+
+// The master replicates a PING every ten seconds. down-after-milliseconds leaves no time to wait for
+// it within the same pause.
+func TestPingOfPausedMasterCausesNoFullCopy(t *testing.T) {
+	suite.Slow(t)
+	for start := 8600 * ms; start < 9600*ms; start += 40 * ms {
+		runScenario(t, config.Shared, func(s *scenario) {
+			s.delayReplicas(300 * ms)
+			s.keepWriting(0)
+			s.net.Sleep(start - s.net.Now())
+			before := s.fullCopies()
+			err := s.switchOver(false).err
+			s.require(err == nil && s.fullCopies() == before, "start at %v: %d full copies, error %v", start, s.fullCopies()-before, err)
+		}, withProcedures, func(s *settings) { s.sentinel.DownAfter = 500 * ms })
+	}
+}

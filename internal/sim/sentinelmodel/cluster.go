@@ -44,6 +44,7 @@ type Options struct {
 	DownAfter       time.Duration
 	FailoverTimeout time.Duration
 	DenyEvents      bool // an ACL forbids PSUBSCRIBE
+	DenyReset       bool // an ACL forbids SENTINEL RESET
 	DenySet         bool // SENTINEL SET fails
 
 	// Period is Sentinel's 1 s period of PING, and of INFO during a failover. Sentinel's other

@@ -62,6 +62,8 @@ func (c *conn) executeSentinel(b []byte, subcommand string, args []string) []byt
 		}
 	}
 	switch {
+	case subcommand == "RESET" && s.opts.DenyReset:
+		return appendError(b, "NOPERM this user has no permissions to run the 'sentinel|reset' command")
 	case subcommand == "MYID":
 		return appendBulk(b, s.id)
 	case subcommand == "MASTERS":

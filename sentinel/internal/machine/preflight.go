@@ -49,8 +49,11 @@ func (f Failure) Preflight(c ClusterState) (plan Plan, err error) {
 	if err := f.checkSentinels(c); err != nil {
 		return plan, err
 	}
-	if live := f.LiveReplicas(c.Table); len(live) > 0 {
-		plan.LeaseReplica = live[0].Address
+	for _, r := range f.LiveReplicas(c.Table) {
+		if f.Kind != NoFailure || c.Nodes[r.Address].HasOffset { // a switchover goes on without a dead replica
+			plan.LeaseReplica = r.Address
+			break
+		}
 	}
 	if f.Kind == NoFailure {
 		err = f.checkPlanned(c, &plan)

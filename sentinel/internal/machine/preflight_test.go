@@ -203,3 +203,12 @@ func TestLeaseIsOnListedReplica(t *testing.T) {
 		t.Errorf("live replicas = %+v, want a:1 before the hidden one", live)
 	}
 }
+
+// The Sentinels list a dead replica as up until down-after-milliseconds has passed.
+func TestLeaseOfSwitchoverIsOnRunningReplica(t *testing.T) {
+	c := preflightInput{info: "refuses", listing: "flags=slave,disconnected", link: "none"}.state(false)
+	c.Table[0].Announced = "z:1"
+	if plan, err := Planned(&View{Master: "m:1", Epoch: 1}).Preflight(c); err != nil || plan.LeaseReplica != "a:1" {
+		t.Errorf("lease on %s, error %v", plan.LeaseReplica, err)
+	}
+}
