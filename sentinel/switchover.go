@@ -77,7 +77,7 @@ type switchover struct {
 	pauses        bool            // holdfast can pause the master's writes
 	pause         *writePause     // nil until it has
 	unprotected   string          // why the master may have executed writes after ackedOffset despite the pause
-	requested     bool            // a Sentinel may have accepted SENTINEL FAILOVER
+	requestedAt   time.Time       // zero unless a Sentinel may have accepted SENTINEL FAILOVER
 	accepted      bool            // it has said so
 	selected      string          // the replica that it has selected; "" if unknown
 }
@@ -101,7 +101,7 @@ func (g *Group) Switchover(ctx context.Context, o Switchover) error {
 	s.p.timeout = queryTimeout
 	oldMaster := t.View().Master
 	err := s.checkAndRun(ctx)
-	if err != nil && o.Force && !o.DryRun && !s.requested && s.awaitOtherFailover(ctx, oldMaster) {
+	if err != nil && o.Force && !o.DryRun && s.requestedAt.IsZero() && s.awaitOtherFailover(ctx, oldMaster) {
 		return fmt.Errorf("another failover has made %s the master; this switchover cannot tell whether it lost writes", t.View().Master)
 	}
 	return err
@@ -237,7 +237,7 @@ func (s *switchover) failOver(ctx context.Context) error {
 	if err := s.requestFailover(leader); err != nil {
 		return err
 	}
-	deadline := time.Now().Add(max(s.t.opts.FenceTimeout, minAnnouncementTimeout))
+	deadline := s.requestedAt.Add(max(s.t.opts.FenceTimeout, minAnnouncementTimeout))
 	if !s.LateDemotion {
 		err := s.demoteEarly(ctx, master, deadline)
 		if err == nil {
@@ -281,7 +281,7 @@ func (s *switchover) requestFailover(leader *node.Conn) error {
 		s.accepted = true
 		s.progressf("sent SENTINEL FAILOVER to %s", s.via)
 	}
-	s.requested = true
+	s.requestedAt = time.Now()
 	return nil
 }
 
@@ -290,10 +290,7 @@ func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
 	s.LateDemotion = true
 	err := s.awaitNewMaster(ctx, deadline)
 	if errors.Is(err, errMasterTimeout) {
-		s.awaitAnnouncement(ctx, deadline)                            // if ctx is done, the failover still gets time to finish
-		if !s.FenceWriters && s.t.View().Master == s.oldView.Master { // only the notices still stop other writers
-			s.unprotected = fmt.Sprintf("%s was still a master after failover.fence_timeout, and may have had other writers", s.oldView.Master)
-		}
+		s.awaitAnnouncement(ctx, deadline) // if ctx is done, the failover still gets time to finish
 		if pending := s.settleFailover(ctx); pending != nil {
 			return fmt.Errorf("%w; if it does, what %s accepts until then is lost", pending, s.oldView.Master)
 		}
@@ -304,10 +301,19 @@ func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
 	if err != nil {
 		return err
 	}
+	if !s.notified || ctx.Err() != nil { // without notices, only their own fence has held the other holdfasts
+		deadline = s.requestedAt.Add(s.t.opts.FenceTimeout)
+	}
 	if s.FenceWriters {
 		s.demote(ctx)
+	} else if s.t.View().Since.After(deadline) {
+		s.recordLateMaster()
 	}
 	return nil
+}
+
+func (s *switchover) recordLateMaster() {
+	s.unprotected = fmt.Sprintf("%s was a master after failover.fence_timeout, and may have had other writers", s.oldView.Master)
 }
 
 // drain waits for the replies in flight.

@@ -132,12 +132,21 @@ func (s *switchover) follow(c *node.Conn, addr string) error {
 	if err != nil {
 		return err
 	}
-	if _, err = c.Do(nameIn(s.master.Version, "REPLICAOF"), host, port); node.Refused(err) {
+	send := func(c *node.Conn) (err error) {
+		if _, err = c.Do(nameIn(s.master.Version, "REPLICAOF"), host, port); err == nil {
+			s.endPause(c)
+		}
 		return err
-	} else if err != nil {
+	}
+	if err = send(c); err == nil || node.Refused(err) {
+		return err
+	}
+	// c was idle while the replicas caught up, and may have been closed.
+	if err = s.p.withOldMaster(context.Background(), s.oldMasterDemotion(""), send); err != nil {
+		s.endPause(c)
+		s.unprotected = fmt.Sprintf("%s has not confirmed its demotion, and may have had other writers", s.oldView.Master)
 		s.progressf("%s may not have been demoted: no reply to REPLICAOF (%v)", s.oldView.Master, err)
 	}
-	s.endPause(c)
 	return nil
 }
 

@@ -23,3 +23,25 @@ func TestSwitchoverNoticesSelectionWithoutNewView(t *testing.T) {
 		}
 	})
 }
+
+func TestSwitchoverDemotesOnNewConnectionIfTheFirstIsClosed(t *testing.T) {
+	cluster, master, replica := startRealNodes(t)
+	listReplica(cluster.sentinels[0], replica.Addr, nil)
+	s := newTestSwitchover(t, cluster, master.Addr)
+	if err := s.check(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	c, err := s.connectOldMaster(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+	err = s.follow(c, replica.Addr)
+	if role, _ := master.Role(t.Context()); err != nil || role != "slave" || s.unprotected != "" {
+		t.Errorf("role %s, error %v, unprotected %q", role, err, s.unprotected)
+	}
+	master.Kill()
+	if err = s.follow(c, replica.Addr); err != nil || s.unprotected == "" {
+		t.Errorf("a demotion without a reply counts as done (error %v)", err)
+	}
+}

@@ -126,3 +126,14 @@ func TestStalledSwitchoverReportsNoFalseSuccess(t *testing.T) {
 		}, withProcedures, withHoldfasts(2), withDefaultTimeouts)
 	}
 }
+
+// Without notices, the other holdfast serves the old master again before the promotion.
+func TestSwitchoverFailsIfFenceOfOtherHoldfastHasExpired(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		s.whenSelected(func(f *sentinelmodel.Failover) { s.injectFreeze(f.New.(*node), 1200*ms) })
+		err := s.switchOver(true).err
+		s.require(strings.Contains(fmt.Sprint(err), "writes may be lost"), "the result is %v", err)
+	}, withProcedures, withDefaultTimeouts, withHoldfasts(2), func(s *settings) {
+		s.sentinel.DenySet, s.sections[0] = true, "failover: {fence_timeout: 500ms}"
+	})
+}

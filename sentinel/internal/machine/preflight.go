@@ -63,8 +63,8 @@ func (f Failure) Preflight(c ClusterState) (plan Plan, err error) {
 	return plan, err
 }
 
-// LiveReplicas returns the nodes that the preflight examines. The first one has the lease. All releases
-// must agree on it, so those that the Sentinels list as up come first, sorted by announced address.
+// LiveReplicas returns the nodes that the preflight examines. The first that runs has the lease. All
+// releases must agree on it, so those that the Sentinels list as up come first, sorted by announced address.
 func (f Failure) LiveReplicas(table []Node) (live []Replica) {
 	for _, n := range f.liveNodes(table) {
 		live = append(live, n.Replica)
