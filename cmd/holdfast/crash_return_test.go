@@ -29,7 +29,11 @@ func TestMasterThatReturnsAfterRequestIsDemoted(t *testing.T) {
 			}
 			env.log.await(t, test.logged)
 			env.log.await(t, "holdfast made it a replica")
-			if _, err := env.oldMaster.Do(t.Context(), "SET", "direct", "1"); err == nil || !strings.Contains(err.Error(), "READONLY") {
+			_, err := env.oldMaster.Do(t.Context(), "SET", "direct", "1")
+			if err != nil && !strings.Contains(err.Error(), "READONLY") { // the process before the reload may disconnect clients too
+				_, err = env.oldMaster.Do(t.Context(), "SET", "direct", "1")
+			}
+			if err == nil || !strings.Contains(err.Error(), "READONLY") {
 				t.Errorf("a direct write: %v, want READONLY", err)
 			}
 		})

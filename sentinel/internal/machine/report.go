@@ -44,7 +44,11 @@ type Report struct {
 // seesMasterDown reports whether the Sentinel considers the master down. The flags of a Sentinel in
 // TILT mode are ignored, because it distrusts its clock.
 func (r Report) seesMasterDown() bool {
-	return !r.Tilt && nodeinfo.ParseFlags(r.Flags).Down
+	flags := nodeinfo.ParseFlags(r.Flags)
+	if r.FailoverState == "wait_start" { // on SENTINEL FAILOVER, Valkey 9 sets s_down until its next tick
+		return !r.Tilt && flags.AgreedDown
+	}
+	return !r.Tilt && flags.Down
 }
 
 // hasConfig reports whether r has the address and epoch of c.
