@@ -60,7 +60,7 @@ func (s *switchover) tryOldMasterLogin(ctx context.Context) error {
 		return fmt.Errorf("cannot read the masterauth of %w", err)
 	}
 	if !known {
-		s.progressf("warning: cannot tell in advance whether %s can follow its successor: holdfast may not read its masterauth (CONFIG GET)", s.master.Addr)
+		s.progressf("cannot tell in advance whether %s can follow its successor: holdfast may not read its masterauth (CONFIG GET)", s.master.Addr)
 		return nil
 	}
 	for _, candidate := range s.candidates {
