@@ -307,12 +307,13 @@ func (s *switchover) finishLate(ctx context.Context, deadline time.Time) error {
 	if s.FenceWriters {
 		s.demote(ctx)
 	} else if s.t.View().Since.After(deadline) {
-		s.recordLateMaster()
+		s.recordExpiredFence()
 	}
 	return nil
 }
 
-func (s *switchover) recordLateMaster() {
+// recordExpiredFence makes checkData fail, because the old master has outlasted the fences of others.
+func (s *switchover) recordExpiredFence() {
 	s.unprotected = fmt.Sprintf("%s was a master after failover.fence_timeout, and may have had other writers", s.oldView.Master)
 }
 

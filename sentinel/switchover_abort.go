@@ -91,7 +91,7 @@ func (s *switchover) finishWithoutAbort(ctx context.Context) error {
 	if err := s.restoreRole(); err != nil {
 		return err
 	}
-	s.recordLateMaster()
+	s.recordExpiredFence()
 	s.progressf("%s is a master again, because holdfast may not abort the failover", s.oldView.Master)
 	return s.finishLate(ctx, time.Now())
 }

@@ -33,7 +33,7 @@ func (s *switchover) notifyOthers(ctx context.Context) {
 		s.progressf("notified: other holdfasts are asked to hold their commands")
 		renewing.Go(func() {
 			for sleep(ctx, machine.NoticePeriod/2, nil) && s.t.View().Master == s.oldView.Master {
-				_ = s.sendNotice(ctx) // the pause still prevents a loss
+				_ = s.sendNotice(ctx) // the pause, and later the failover's own fence, also stop their writes
 			}
 		})
 	}

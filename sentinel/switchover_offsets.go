@@ -59,7 +59,8 @@ func (s *switchover) catchUp(ctx context.Context) (int64, error) {
 	}
 	// A paused master still sends its replicas a PING every ten seconds. A successor without it
 	// lacks no write, but the old master would need a full copy.
-	if s.lacksPing = false; s.pause.holds() {
+	s.lacksPing = false
+	if s.pause.holds() {
 		if now, err := s.queryMaster(master); err == nil && now.Offset > target.Offset {
 			s.lacksPing = s.awaitCandidates(ctx, now, deadline.Add(s.pauseLimit()-s.syncTimeout())) != nil
 		}

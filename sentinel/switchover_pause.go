@@ -109,7 +109,8 @@ func (s *switchover) pauseWrites(ctx context.Context, period time.Duration) erro
 		return err
 	}
 	// A period must outlast two round trips, and connecting takes at least that long.
-	if period = max(period, time.Since(start)*3/2); !s.Force {
+	period = max(period, time.Since(start)*3/2)
+	if !s.Force {
 		period = min(period, s.downAfter()/2)
 	}
 	period = period.Truncate(time.Millisecond)

@@ -102,7 +102,7 @@ func startCountingClients(t *testing.T, name, addr string) (stop func()) {
 				err := round(c, key, 1)
 				started.Done()
 				for n, last := 2, false; err == nil && !last; n++ {
-					time.Sleep(20 * time.Millisecond)
+					time.Sleep(20 * time.Millisecond) // limits the load, so that the replicas keep up
 					last = stopping.Load()
 					err = round(c, key, n)
 				}
