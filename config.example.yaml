@@ -120,6 +120,14 @@ listeners:
     # close: its client is closed instead, for frameworks that only recover from connection
     #   errors (docs/failover.md). With role: replica, all clients are closed while no replica is left.
     on_failure: error
+    # For caches: once the master has been absent or silent for this long, commands fail at once
+    # until a master answers (docs/failover.md#failing-fast). 2s outlasts a planned failover. 0: off.
+    fail_fast_after: 0
+    # When a write waits until the master has shown that it still answers.
+    # overdue: when a reply is late.
+    # idle: also after a pause in the traffic. This costs a round trip, and avoids most -UNCERTAIN
+    #   errors under light load. Not with mode: tunnel or role: replica.
+    check_master: overdue
     # Where read-only commands go: master, or replicas (needs mode: shared).
     reads: master
     # session: a read sees every write that this holdfast has acknowledged, on any connection.

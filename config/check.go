@@ -148,6 +148,10 @@ func (ld *loader) checkListener(i int, l *Listener) {
 	checkOneOf(ld, listenerKey(i, "reads"), &l.Reads, FromMaster, FromReplicas)
 	checkOneOf(ld, listenerKey(i, "consistency"), &l.Consistency, BySession, Strong, Eventual)
 	checkOneOf(ld, listenerKey(i, "on_failure"), &l.OnFailure, FailWithError, FailWithClose)
+	checkOneOf(ld, listenerKey(i, "check_master"), &l.CheckMaster, CheckOverdue, CheckIdle)
+	if l.Role == RoleReplica && l.CheckMaster == CheckIdle {
+		ld.errorf(listenerKey(i, "check_master"), "applies only to writes, which role: replica does not take; remove it")
+	}
 	if l.Role == RoleReplica && l.Consistency == Strong {
 		ld.errorf(listenerKey(i, "consistency"), "strong needs the master, which role: replica never uses; use role: master with reads: replicas")
 	}
@@ -161,6 +165,9 @@ func (ld *loader) checkListener(i int, l *Listener) {
 	ld.checkServerTLS(listenerKey(i, "tls"), l.TLS)
 	if l.MaxWait != nil && *l.MaxWait != Auto {
 		checkRange(ld, listenerKey(i, "max_wait"), *l.MaxWait, 0, Duration(time.Hour))
+	}
+	if l.FailFastAfter != 0 {
+		checkRange(ld, listenerKey(i, "fail_fast_after"), l.FailFastAfter, Duration(100*time.Millisecond), Duration(time.Hour))
 	}
 	checkRange(ld, listenerKey(i, "acknowledge_timeout"), l.AcknowledgeTimeout, Duration(50*time.Millisecond), Duration(time.Minute))
 	checkOneOf(ld, listenerKey(i, "acknowledge_without"), &l.AcknowledgeWithout, Refuse, Continue)
@@ -190,6 +197,7 @@ func (ld *loader) checkTunnel(i int, l *Listener) {
 	reject("redis", l.Redis != (Login{}))
 	reject("password", l.Password != "" && l.PasswordFile == "")
 	reject("password_file", l.PasswordFile != "")
+	reject("check_master", l.CheckMaster == CheckIdle)
 	reject("trust", l.Trust)
 	reject("tls", l.TLS.On())
 	reject("acknowledge", l.Acknowledge != AckMaster)

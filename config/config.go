@@ -108,6 +108,15 @@ const (
 	FailWithClose FailurePolicy = "close" // close the client instead
 )
 
+// CheckPolicy selects when holdfast checks that the master answers before it sends a write.
+type CheckPolicy string
+
+// The check policies.
+const (
+	CheckOverdue CheckPolicy = "overdue" // when a reply is overdue
+	CheckIdle    CheckPolicy = "idle"    // also after a pause in the traffic
+)
+
 // Listener is one address that applications connect to.
 type Listener struct {
 	Address      string    `yaml:"address"` // host:port with go-sockaddr templates expanded; with port 0 the system picks one
@@ -126,6 +135,9 @@ type Listener struct {
 
 	MaxWait   *Duration     `yaml:"max_wait,omitempty"` // overrides hold.max_wait unless nil; see HoldFor
 	OnFailure FailurePolicy `yaml:"on_failure"`         // what replaces the reply to a command that fails in an outage
+
+	FailFastAfter Duration    `yaml:"fail_fast_after"` // fail commands at once in an outage that is older; 0 disables this
+	CheckMaster   CheckPolicy `yaml:"check_master"`    // when a write first waits for a reply from the master
 
 	Reads       Reads            `yaml:"reads"`       // where read-only commands go
 	Consistency Consistency      `yaml:"consistency"` // guarantee for reads
@@ -265,7 +277,7 @@ func Default() Config {
 
 // DefaultListener returns a Listener with all default values.
 func DefaultListener() Listener {
-	return Listener{Role: RoleMaster, Mode: Shared, OnFailure: FailWithError, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}
+	return Listener{Role: RoleMaster, Mode: Shared, OnFailure: FailWithError, CheckMaster: CheckOverdue, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse}
 }
 
 // LoginFor returns the Redis login for l: the listener's own if it has one, otherwise the top-level

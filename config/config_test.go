@@ -154,7 +154,7 @@ sentinel:
   tls: {enabled: true}
 redis: {username: holdfast, password: 1_000, tls: {enabled: true, ca_file: testdata/tls.pem, cert_file: testdata/tls.pem, key_file: testdata/tls.pem, server_name: redis.internal}}
 listeners:
-  - {address: ":6379", master: one, trust: yes, reads: replicas, consistency: eventual, max_lag: "10MB, 5s", prefer: [10.1.2.3/16, "[::1]:6379", 10.0.0.7], skip_priority_0: true, acknowledge: all, acknowledge_timeout: 2s, acknowledge_without: continue, on_failure: close, max_unreplicated: 3s}
+  - {address: ":6379", master: one, trust: yes, reads: replicas, consistency: eventual, max_lag: "10MB, 5s", prefer: [10.1.2.3/16, "[::1]:6379", 10.0.0.7], skip_priority_0: true, acknowledge: all, acknowledge_timeout: 2s, acknowledge_without: continue, on_failure: close, fail_fast_after: 2s, check_master: idle, max_unreplicated: 3s}
   - {address: "127.0.0.1:0", master: two, mode: tunnel}
   - {address: "127.0.0.1:0", master: two, redis: {password: "true"}, password: x, tls: {cert_file: testdata/tls.pem, key_file: testdata/tls.pem, client_ca_file: testdata/tls.pem}}
 hold: {max_wait: 0, max_bytes: 1MB}
@@ -209,9 +209,9 @@ log: {level: debug, format: console, slow_commands: 2s}
 			TLS:   ClientTLS{Enabled: true, CAFile: pem, CertFile: pem, KeyFile: pem, ServerName: "redis.internal"},
 		},
 		Listeners: []Listener{
-			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []AddressPattern{mustParsePattern("10.1.0.0/16"), mustParsePattern("[::1]:6379"), mustParsePattern("10.0.0.7")}, SkipPriority0: true, Acknowledge: AckAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, OnFailure: FailWithClose, MaxUnreplicated: 3 * second},
-			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Tunnel, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, OnFailure: FailWithError},
-			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, OnFailure: FailWithError, Redis: Login{Password: "true"}, Password: "x", TLS: ServerTLS{CertFile: pem, KeyFile: pem, ClientCAFile: pem}},
+			{Address: ":6379", Master: "one", Role: "master", Mode: Shared, Trust: true, Reads: FromReplicas, Consistency: Eventual, MaxLag: Lag{1e7, 5 * second}, Prefer: []AddressPattern{mustParsePattern("10.1.0.0/16"), mustParsePattern("[::1]:6379"), mustParsePattern("10.0.0.7")}, SkipPriority0: true, Acknowledge: AckAll, AcknowledgeTimeout: 2 * second, AcknowledgeWithout: Continue, OnFailure: FailWithClose, FailFastAfter: 2 * second, CheckMaster: CheckIdle, MaxUnreplicated: 3 * second},
+			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Tunnel, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, OnFailure: FailWithError, CheckMaster: CheckOverdue},
+			{Address: "127.0.0.1:0", Master: "two", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: second, AcknowledgeWithout: Refuse, OnFailure: FailWithError, CheckMaster: CheckOverdue, Redis: Login{Password: "true"}, Password: "x", TLS: ServerTLS{CertFile: pem, KeyFile: pem, ClientCAFile: pem}},
 		},
 		Hold:     Hold{MaxBytes: 1000000},
 		Failover: Failover{Release: Promoted, FenceTimeout: 60 * second, RequireQuorum: true, DemoteOldMaster: true, Lineage: LineageRequire, OnCrash: OnCrashRequest},

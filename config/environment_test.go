@@ -22,7 +22,7 @@ func TestEnvironmentSufficesWithoutFile(t *testing.T) {
 	}
 	want := Default()
 	want.Sentinel.Addresses = []string{"s1:26379", "s2:26379"}
-	want.Listeners = []Listener{{Address: "0.0.0.0:6379", Master: "mymaster", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse, OnFailure: FailWithError}}
+	want.Listeners = []Listener{{Address: "0.0.0.0:6379", Master: "mymaster", Role: "master", Mode: Shared, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse, OnFailure: FailWithError, CheckMaster: CheckOverdue}}
 	if !reflect.DeepEqual(*config, want) {
 		t.Errorf("config:\n%v\nwant:\n%v", config, want)
 	}
@@ -50,7 +50,7 @@ func TestEnvironmentVariablesSetTheirKeys(t *testing.T) {
 	want.Sentinel.Addresses = []string{"s1:26379"}
 	want.Sentinel.Login = Login{Username: "watcher", Password: "p1"}
 	want.Redis = Redis{Login: Login{Username: "holdfast", Password: "p2"}}
-	want.Listeners = []Listener{{Address: "127.0.0.1:7000", Master: "mymaster", Role: "master", Mode: Shared, Trust: true, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse, OnFailure: FailWithError}}
+	want.Listeners = []Listener{{Address: "127.0.0.1:7000", Master: "mymaster", Role: "master", Mode: Shared, Trust: true, Reads: FromMaster, Consistency: BySession, AcknowledgeTimeout: Duration(time.Second), AcknowledgeWithout: Refuse, OnFailure: FailWithError, CheckMaster: CheckOverdue}}
 	want.Health.Address = "127.0.0.1:7001"
 	want.Log.Level = "debug"
 	want.Failover.Release = Promoted

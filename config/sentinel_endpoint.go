@@ -89,6 +89,8 @@ func (ld *loader) rejectDataKeys(i int, l *Listener) {
 	reject("trust", l.Trust)
 	reject("max_wait", l.MaxWait != nil)
 	reject("on_failure", l.OnFailure != defaults.OnFailure)
+	reject("fail_fast_after", l.FailFastAfter != 0)
+	reject("check_master", l.CheckMaster != defaults.CheckMaster)
 	reject("reads", l.Reads != defaults.Reads)
 	reject("consistency", l.Consistency != defaults.Consistency)
 	reject("max_lag", l.MaxLag != defaults.MaxLag)

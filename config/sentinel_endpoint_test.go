@@ -43,7 +43,7 @@ func TestSentinelEndpointErrors(t *testing.T) {
 // Each key of a listener either applies to a Sentinel endpoint or is rejected for it.
 func TestSentinelEndpointRejectsDataKeys(t *testing.T) {
 	rejected := map[string]string{
-		"mode": "tunnel", "redis": "{password: p}", "trust": "true", "max_wait": "1s", "on_failure": "close", "reads": "replicas", "consistency": "eventual", "max_lag": "5s",
+		"mode": "tunnel", "redis": "{password: p}", "trust": "true", "max_wait": "1s", "on_failure": "close", "fail_fast_after": "2s", "check_master": "idle", "reads": "replicas", "consistency": "eventual", "max_lag": "5s",
 		"prefer": "[10.0.0.1]", "skip_priority_0": "true", "acknowledge": "1", "acknowledge_timeout": "2s", "acknowledge_without": "continue", "max_unreplicated": "1s",
 	}
 	applied := []string{"address", "master", "role", "password", "password_file", "tls", "announce", "networks", "proxy_protocol"}
