@@ -33,7 +33,8 @@ func (s *State) Name() []byte {
 	if s == nil || s.settings[settingName] == nil {
 		return nil
 	}
-	return resp.Args(nil, s.settings[settingName])[2]
+	var argBuf [4][]byte
+	return resp.Args(argBuf[:0], s.settings[settingName])[2]
 }
 
 // Library returns the name of the client library, or nil if it is unknown.
@@ -41,7 +42,8 @@ func (s *State) Library() []byte {
 	if s == nil || s.settings[settingLibName] == nil {
 		return nil
 	}
-	return resp.Args(nil, s.settings[settingLibName])[3]
+	var argBuf [4][]byte
+	return resp.Args(argBuf[:0], s.settings[settingLibName])[3]
 }
 
 // Equal reports whether two labels are the same.
