@@ -10,7 +10,8 @@ import (
 )
 
 // rejectReason is why an advert was rejected, and the key in Stats.Rejected. While the cause
-// persists, this node ignores the sender's adverts, and both may be master.
+// persists, this node ignores the sender's adverts, and both may be master. For the exception, see
+// onOtherPassword.
 type rejectReason string
 
 const (
@@ -39,10 +40,12 @@ var countedRejectReasons = []rejectReason{
 type rejection struct {
 	reason rejectReason
 	text   string // for operators: what the advert contains, and what is expected
+
+	onlyPassword bool // nothing else is wrong with the advert
 }
 
 func reject(reason rejectReason, format string, args ...any) *rejection {
-	return &rejection{reason, fmt.Sprintf(format, args...)}
+	return &rejection{reason: reason, text: fmt.Sprintf(format, args...)}
 }
 
 // isError reports whether the rejection needs an operator's attention.
@@ -64,7 +67,7 @@ func newAdvertFilter(v config.VIP, source netip.Addr, peers, onLinkPeers []netip
 }
 
 // accept returns the advert in d, or why d is rejected. The checks are ordered so that the reason
-// returned is the one to fix first.
+// returned is the one to fix first. If only the password is wrong, it returns both.
 func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 	d.from, d.to = d.from.WithZone("").Unmap(), d.to.WithZone("").Unmap()
 	if d.from == f.source {
@@ -80,13 +83,15 @@ func (f *advertFilter) accept(d datagram) (advert, *rejection) {
 		return advert{}, reject(badVersion, "the sender uses VRRP version %d, but this node uses version %d", d.data[0]>>4, f.vip.Version)
 	}
 	a, r := decode(d)
-	if r == nil {
-		r = f.checkConfig(a)
-	}
 	if r != nil {
 		return advert{}, r
 	}
-	return a, nil
+	r = f.checkConfig(a)
+	if wrong := f.checkPassword(a); wrong != nil {
+		wrong.onlyPassword = r == nil
+		return a, wrong
+	}
+	return a, r
 }
 
 // checkIPHeader checks the addresses and the TTL of d. A TTL of 255 shows that the sender is on
@@ -110,11 +115,10 @@ func (f *advertFilter) checkIPHeader(d datagram) *rejection {
 	return nil
 }
 
-// checkConfig checks that the sender of a is configured like this instance.
-func (f *advertFilter) checkConfig(a advert) *rejection {
-	interval := time.Duration(f.vip.AdvertInterval)
+func (f *advertFilter) checkPassword(a advert) *rejection {
 	switch password := string(f.vip.Password); {
 	case a.password == password:
+		return nil
 	case a.password == "":
 		return reject(badPassword, "the sender has no password, but this node has one")
 	case password == "":
@@ -122,6 +126,11 @@ func (f *advertFilter) checkConfig(a advert) *rejection {
 	default:
 		return reject(badPassword, "the sender's password differs from this node's")
 	}
+}
+
+// checkConfig checks that the sender of a has this instance's interval and addresses.
+func (f *advertFilter) checkConfig(a advert) *rejection {
+	interval := time.Duration(f.vip.AdvertInterval)
 	if a.version == 2 && a.interval != interval {
 		return reject(badInterval, "the sender's advert_interval is %v, but this node's is %v", a.interval, interval)
 	}

@@ -25,7 +25,6 @@ func TestConfigMismatchIsReported(t *testing.T) {
 		reason  rejectReason // "" if only the other router rejects adverts
 	}{
 		"version":  {fastMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) { k.Version, k.AdvertInterval = 2, time.Second }, badVersion},
-		"password": {slowMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) { k.Password = "another" }, badPassword},
 		"interval": {slowMulticast, func(v *config.VIP, _ *lan.KeepalivedConfig) { v.AdvertInterval = config.Duration(2 * time.Second) }, badInterval},
 		"addresses": {slowMulticast, func(_ *config.VIP, k *lan.KeepalivedConfig) {
 			k.Addresses = append(k.Addresses, netip.MustParseAddr("10.78.0.101"))

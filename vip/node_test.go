@@ -96,7 +96,10 @@ func nodeMain(text string) int {
 		setFitness(rs, Fitness{Standing: Able})
 	}
 	var successors sync.WaitGroup
-	go serveCommands(rs, os.Stdin, func(before *Routers) *Routers {
+	go serveCommands(rs, os.Stdin, func(before *Routers, change string) *Routers {
+		if password, ok := strings.CutPrefix(change, "password="); ok {
+			o.VIPs[0].Password = config.Secret(password)
+		}
 		next, err := New(o.VIPs, closeClients, zerolog.New(os.Stderr).With().Timestamp().Logger())
 		if err != nil {
 			reportError(err)
@@ -133,14 +136,14 @@ func reportError(err error) int {
 }
 
 // serveCommands executes the test's commands until the process exits.
-func serveCommands(rs *Routers, in io.Reader, reload func(*Routers) *Routers) {
+func serveCommands(rs *Routers, in io.Reader, reload func(*Routers, string) *Routers) {
 	for lines := bufio.NewScanner(in); lines.Scan(); {
 		command, rest, _ := strings.Cut(lines.Text(), " ")
 		switch command {
 		case "fit":
 			setFitness(rs, Fitness{Standing: Able, LocalMaster: rest == "master"})
 		case "reload":
-			rs = reload(rs)
+			rs = reload(rs, rest)
 		case "pause":
 			rs.Pause()
 			rs.Resume()

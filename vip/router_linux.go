@@ -356,6 +356,9 @@ func (r *router) handlePacket(d datagram) {
 		r.rejected[string(rejected.reason)]++
 		r.logLimit.Event(time.Now(), string(rejected.reason), "", r.log.Warn()).Str("reason", string(rejected.reason)).Stringer("from", d.from).
 			Msg("VRRP advert rejected: " + rejected.text)
+		if rejected.onlyPassword {
+			r.apply(r.machine.onOtherPassword(time.Now(), d.from, a, d.ttl == vrrpTTL))
+		}
 	}
 }
 
