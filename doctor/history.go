@@ -92,15 +92,15 @@ func (h *History) Log(now time.Time, troubles []Trouble, log zerolog.Logger) {
 	defer h.mu.Unlock()
 	for _, t := range troubles {
 		state := h.troubles[troubleKey{t.ID, t.Master, t.About}]
-		if state == nil || now.Sub(state.since) < settleTime || !state.loggedAt.IsZero() && now.Sub(state.loggedAt) < relogInterval {
+		if state == nil || now.Sub(state.since) < settleTime || !state.loggedAt.IsZero() && (now.Sub(state.loggedAt) < relogInterval || t.ID == libraryTimeout) {
 			continue
 		}
 		state.loggedAt, state.loggedText = now, t.Text
 		event := log.Warn()
-		switch t.Severity {
-		case Critical:
+		switch {
+		case t.Severity == Critical:
 			event = log.Error()
-		case Info:
+		case t.Severity == Info && t.ID != libraryTimeout:
 			event = log.Info()
 		}
 		event.Str("trouble", string(t.ID)).Time("since", state.since).Msg(t.Text)

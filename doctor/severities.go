@@ -16,6 +16,7 @@ var severities = map[ID]Severity{
 	"files-few":            Info,
 	"log-dropped":          Warning,
 	"clients-pinned":       Info,
+	"library-timeout":      Info,
 	"reply-unexpected":     Warning,
 	"certificate-expired":  Critical,
 	"certificate-expires":  Warning,

@@ -85,6 +85,7 @@ func (s Snapshot) Troubles() []Trouble {
 	s.checkListeners(l)
 	s.checkOpenListeners(l)
 	s.checkBounds(l)
+	s.checkLibraryTimeouts(l)
 	for _, t := range s.Proxy.Masters {
 		s.checkMaster(l, t)
 	}

@@ -10,6 +10,9 @@ import (
 // tryHandle handles commands that may not need an upstream. If handled is true, the caller must not
 // process the command further, and ok is false if the session must wait.
 func (l *loop) tryHandle(s *session, k command.Kind, frame []byte) (handled, ok bool) {
+	if k == command.Client {
+		s.listener.noteLibraryIn(frame)
+	}
 	if k == command.Hello || k == command.Client {
 		if handled, ok := l.answerHandshake(s, k, frame); handled {
 			return true, ok

@@ -261,6 +261,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	s, pending := l.sessionFromSnapshot(snap, files[0], lis), snap.Pending
 	l.numSessions++
 	lis.clients.Add(1)
+	lis.noteLibrary(s.lingeringLibrary())
 	l.proxy.clients.Add(1)
 	l.proxy.relayedClients.add(s, 1)
 	l.outputBytes += len(s.out.buf)

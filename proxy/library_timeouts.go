@@ -4,6 +4,10 @@ import (
 	"bytes"
 	"slices"
 	"time"
+
+	"holdfast/config"
+	"holdfast/proxy/command"
+	"holdfast/resp"
 )
 
 // Most libraries close their connection after a timeout, which drops their held commands. Those in
@@ -55,4 +59,47 @@ func (s *session) lingeringLibrary() int {
 		library = []byte(s.extras().library)
 	}
 	return findLingeringLibrary(library, s.state.Name())
+}
+
+// noteLibraryIn records the library that a CLIENT command names, even if the node will refuse it.
+func (lis *listener) noteLibraryIn(cmd []byte) {
+	var argBuf [4][]byte
+	switch args := resp.Args(argBuf[:0], cmd); {
+	case len(args) == 4 && command.Is(args[1], "setinfo") && command.IsOption(args[2], "lib-name"):
+		lis.noteLibrary(findLingeringLibrary(args[3], nil))
+	case len(args) == 3 && command.Is(args[1], "setname"):
+		lis.noteLibrary(findLingeringLibrary(nil, args[2]))
+	}
+}
+
+// noteLibrary records a result of findLingeringLibrary.
+func (lis *listener) noteLibrary(index int) {
+	if index >= 0 {
+		lis.seenLibraries[index].Store(true)
+	}
+}
+
+// ShortTimeout describes a library that has connected to a listener, stays connected after a
+// timeout, and by default times out while the listener still holds its command.
+type ShortTimeout struct {
+	Listener, Master string
+	Library, Setting string        // Setting is the library's name for its timeout
+	Timeout, Wait    time.Duration // the library's default, and the listener's longest hold
+}
+
+// shortTimeouts compares on each call, because an automatic max_wait follows the Sentinels.
+func (lis *listener) shortTimeouts(address string) (found []ShortTimeout) {
+	if lis.cfg.Role == config.RoleReplica {
+		return nil // a late read does no harm
+	}
+	wait := lis.maxWait()
+	if limit := time.Duration(lis.cfg.FailFastAfter); limit > 0 {
+		wait = min(wait, limit)
+	}
+	for i, library := range lingeringLibraries {
+		if lis.seenLibraries[i].Load() && wait > library.timeout {
+			found = append(found, ShortTimeout{address, lis.master.name, library.name, library.setting, library.timeout, wait})
+		}
+	}
+	return found
 }

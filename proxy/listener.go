@@ -41,6 +41,8 @@ type listener struct {
 	unassigned      atomic.Int64 // clients accepted but not yet owned by a loop
 	fdShortageSince time.Time    // since when no descriptor has been available for new clients; used only by serve
 
+	seenLibraries [len(lingeringLibraries)]atomic.Bool // which of them have connected
+
 	inherited *os.File // socket from the old process or from Bind, until listen takes it; if nil, listen binds the address
 
 	socket        atomic.Pointer[sys.Listener] // the listening socket; nil while not accepting

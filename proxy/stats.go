@@ -107,6 +107,8 @@ type Stats struct {
 	Totals
 	Listeners []ListenerStats
 	Masters   []MasterStats
+
+	ShortTimeouts []ShortTimeout
 }
 
 // Totals are the statistics across all listeners and masters.
@@ -266,7 +268,9 @@ func (p *Proxy) Stats() Stats {
 		Bounds:      p.bounds(),
 	}}
 	for _, lis := range p.listeners {
-		st.Listeners = append(st.Listeners, lis.stats())
+		ls := lis.stats()
+		st.Listeners = append(st.Listeners, ls)
+		st.ShortTimeouts = append(st.ShortTimeouts, lis.shortTimeouts(ls.Address)...)
 	}
 	for _, m := range p.masters {
 		ms := MasterStats{Name: m.name, Waiting: int(m.waiting.Load()), MaxWait: p.maxWait(m).Seconds(), Counters: p.counters(m)}

@@ -1,0 +1,62 @@
+package proxy
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast/config"
+	"holdfast/proxy/command"
+)
+
+func TestShortLibraryTimeoutsAreReported(t *testing.T) {
+	master := startRedis(t).Addr
+	for name, c := range map[string]struct {
+		maxWait, failFast time.Duration
+		want              string
+	}{
+		"long wait":     {2 * time.Minute, 0, "Valkey GLIDE, StackExchange.Redis, Lettuce, Redisson"},
+		"default wait":  {30 * time.Second, 0, "Valkey GLIDE, StackExchange.Redis, Redisson"},
+		"failing fast":  {30 * time.Second, 2 * time.Second, "Valkey GLIDE"},
+		"short maximum": {4 * time.Second, 10 * time.Second, "Valkey GLIDE, Redisson"},
+		"no wait":       {0, 0, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			env := newTestEnv(t, master, func(cfg *config.Config) {
+				cfg.Hold.MaxWait, cfg.Listeners[0].FailFastAfter = config.Duration(c.maxWait), config.Duration(c.failFast)
+			})
+			expect := func(want string) {
+				t.Helper()
+				var names []string
+				for _, short := range env.proxy.Stats().ShortTimeouts {
+					names = append(names, short.Library)
+				}
+				if got := strings.Join(names, ", "); got != want {
+					t.Errorf("libraries = %q, want %q", got, want)
+				}
+			}
+			env.dial().do("CLIENT", "SETINFO", "lib-name", "ioredis")
+			env.dial().do("CLIENT", "SETNAME", "glider")
+			expect("")
+			for _, library := range []string{"GlideJS", "GlidePySync(app)", "SE.Redis", "Lettuce"} {
+				env.dial().do("CLIENT", "SETINFO", "LIB-NAME", library) // refused before Redis 7.2
+			}
+			env.dial().do("CLIENT", "SETNAME", "redisson-web")
+			expect(c.want)
+		})
+	}
+}
+
+func TestRecognizingLibraryDoesNotAllocate(t *testing.T) {
+	var accepted, refused, unknown session
+	setInfo := command.Encode("CLIENT", "SETINFO", "lib-name", "GlideJava")
+	accepted.ensureState().Accept(command.Client, setInfo)
+	refused.recordRefusedLibrary(setInfo)
+	if n := testing.AllocsPerRun(100, func() {
+		if !accepted.timesOutWithoutClosing() || !refused.timesOutWithoutClosing() || unknown.timesOutWithoutClosing() {
+			t.Fatal("want exactly the two clients with a library name to be recognized")
+		}
+	}); n > 0 {
+		t.Errorf("%v allocations, want 0", n)
+	}
+}
