@@ -95,8 +95,8 @@ func (l *loop) detachSession(s *session) (Client, error) {
 	}
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason
 	snap.Library, snap.SubscribedOn = s.extras().library, s.extras().subscribedOn
-	if s.isHolding() {
-		snap.Waited = int64(l.now.Sub(s.wait.since))
+	if !l.isHoldOver(s, l.now) {
+		snap.Waited = int64(s.heldFor(l.now))
 	}
 	if u := s.lastSend.writeUpstream; u != nil {
 		snap.WriteTarget = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}

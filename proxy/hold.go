@@ -24,6 +24,7 @@ func (l *loop) updateHold(s *session, reason waitReason) {
 	default: // the commands are being retried, or there were none
 		l.cancelHold(s)
 	}
+	l.stopHoldClock(s)
 }
 
 // startHold starts the hold timer, unless it is running, and counts the bytes that are held.
@@ -39,6 +40,7 @@ func (l *loop) startHold(s *session, since instant) {
 		s.wait.heldBytes += len(s.pending.Bytes())
 	}
 	l.heldBytes += s.wait.heldBytes
+	l.runHoldClock(s)
 }
 
 // readHeldInput is readInput for a session whose hold may be over. Later commands have their own
@@ -112,9 +114,14 @@ func (lis *listener) maxWait() time.Duration {
 // is no master. It is at least sentinel.timeout while the command waits for a connection to a
 // serving master, or for the replies to earlier commands.
 func (l *loop) waitTimeout(s *session) time.Duration {
-	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.CurrentFullySent()) {
+	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.CurrentFullySent() || s.pending.HasOnlyInternal()) {
 		return s.listener.maxWait()
 	}
+	return l.servingTimeout(s)
+}
+
+// servingTimeout returns how long the session may wait for a node that is in service.
+func (l *loop) servingTimeout(s *session) time.Duration {
 	return max(s.listener.maxWait(), l.proxy.nodeTimeout)
 }
 

@@ -7,6 +7,7 @@ import (
 	"syscall"
 
 	"holdfast/proxy/internal/inflight"
+	"holdfast/sentinel"
 )
 
 // A client's FIN arrives only after all the data that it has sent. holdfast therefore keeps reading
@@ -81,11 +82,12 @@ func (s *session) cannotBeServed() bool {
 	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
 }
 
-// fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that has a long
-// pipeline behind a blocking command. Above hold.max_bytes it reads nothing, and the next tick frees space.
+// fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that waits for a
+// slow node or behind a blocking command. Above hold.max_bytes it reads nothing, and the next tick frees space.
 func (l *loop) fillBacklog(s *session) {
-	behindBlocking := s.in.stalled && s.mayBeBlocked() && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
-	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !behindBlocking && !s.cannotBeServed() ||
+	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval                            // unread input would have no deadline
+	waits := (isSlow || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
+	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !waits && !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.isQuiescing(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
@@ -138,10 +140,21 @@ func (l *loop) enforceHoldLimit() {
 		}
 		excess -= heldBytes(s)
 		switch {
+		case l.expectsReplies(s): // no client is read meanwhile, so the total does not grow
 		case s.isHolding():
 			l.rejectWaiting(s, inflight.ReplyHoldFull)
 		case !s.backend.view.Serving():
 			l.closeSession(s, closeSlowClient) // its backlog cannot shrink, because it does not read its replies
 		}
 	}
+}
+
+// expectsReplies reports whether a held session has commands in flight that its master may still
+// answer. To refuse the commands behind them would make them uncertain.
+func (l *loop) expectsReplies(s *session) bool {
+	u := s.upstream
+	if !s.isHolding() || u == nil || !s.pending.CurrentFullySent() {
+		return false
+	}
+	return s.backend.view.State != sentinel.Doubt || l.now.Sub(u.silentSince()) < l.proxy.nodeTimeout
 }

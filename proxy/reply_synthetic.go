@@ -66,7 +66,7 @@ func holdExpiredError(s *session, now instant) []byte {
 	} else if v.Serving() {
 		missing, reason = "connection to the "+missing, cmp.Or(s.backend.lastDialError, v.Master+" did not accept a connection in time")
 	}
-	waited := now.Sub(s.wait.since).Round(time.Millisecond)
+	waited := s.heldFor(now).Round(time.Millisecond)
 	return fmt.Appendf(nil, "-MASTERDOWN no %s for %q after waiting %s: %s; the command was not executed\r\n",
 		missing, s.backend.master.name, waited, legible.Line(reason))
 }

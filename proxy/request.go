@@ -29,9 +29,11 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 // before any command that it has not begun to scan; advance offers the rest again.
 func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 	for {
-		if n := l.acceptFastPath(s, buf); n > 0 {
-			buf, at = buf[n:], 0
-			l.releaseScanner(s) // it may have seen the start of the first command
+		if !s.numberHeldInput(len(buf)) { // held commands are accepted one by one, each with its own deadline
+			if n := l.acceptFastPath(s, buf); n > 0 {
+				buf, at = buf[n:], 0
+				l.releaseScanner(s) // it may have seen the start of the first command
+			}
 		}
 		if len(buf) == 0 || at == 0 && s.upstream.isShared() && s.pending != nil && s.pending.Len() >= maxSharedInFlight {
 			return buf

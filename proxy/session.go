@@ -56,7 +56,7 @@ type sendState struct {
 // group of fields, which are derived from the rest of the session.
 type waitState struct {
 	until     instant    // its deadline; zero if it has none
-	since     instant    // when the oldest held command started to wait; zero if none is held
+	since     instant    // when the current hold began; zero if no command is held
 	heldBytes int        // its share of loop.heldBytes
 	reason    waitReason // as of the last advance
 	woken     bool       // in loop.ready
@@ -111,6 +111,8 @@ type extraState struct {
 	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 
 	subscribedOn *snapshot.Master // the master that a subscriber without an upstream has lost, or nil
+
+	holdClock *holdClock // nil unless an unanswered command has been held
 
 	scripts     *scriptCopies    // the scripts of pending commands whose bytes are not retained, or nil
 	lastEntries *lastEntryLookup // the ids for the $ of an XREAD in flight, until they are applied; or nil

@@ -48,7 +48,7 @@ func (l *loop) advance(s *session) {
 		return
 	}
 	l.updateHold(s, reason)
-	if s.out.writeClosed || l.shouldCloseWhenIdle(s) {
+	if s.isHolding() || s.out.writeClosed || l.shouldCloseWhenIdle(s) {
 		until = l.now // see onDeadline
 	}
 	l.setDeadline(s, until)
@@ -126,7 +126,7 @@ func (l *loop) onDeadline(s *session) {
 	case l.shouldCloseWhenIdle(s) && l.closeIfIdle(s):
 	case s.out.writeClosed && l.writeClosedExpired(s):
 		l.closeSession(s, closeClientGone)
-	case s.midReply() && u.state == upstreamSuspended && !u.throttled && l.now.Sub(u.lastReadAt) >= max(s.listener.maxWait(), l.proxy.nodeTimeout):
+	case s.midReply() && u.state == upstreamSuspended && !u.throttled && l.now.Sub(u.lastReadAt) >= l.servingTimeout(s):
 		l.closeSession(s, closePartialReply) // only that node can complete the reply, and it may never do so
 	case u != nil && u.state == upstreamClosedByNode:
 		l.closeOrReconnect(u)
@@ -142,7 +142,7 @@ func (l *loop) onDeadline(s *session) {
 		l.flush(s)
 	}
 	l.advance(s)
-	if s.isHolding() && l.now.Sub(s.wait.since) >= l.waitTimeout(s) && !l.endReplicaWait(s) {
+	if s.isHolding() && s.heldFor(l.now) >= l.waitTimeout(s) && !l.endReplicaWait(s) {
 		l.rejectWaiting(s, inflight.ReplyHoldExpired)
 	}
 }

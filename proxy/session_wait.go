@@ -117,9 +117,13 @@ func (l *loop) isWindowFull(s *session) bool {
 // that only receive messages wait without a time limit.
 func (s *session) hasHeldCommand(reason waitReason) bool {
 	switch u := s.upstream; {
+	case s.listener.tunnel:
+		return reason.holdsCommands() && (s.pending != nil || s.in.hasMore())
+	case reason == waitReplies && s.pending.HasOnlyInternal() && !s.midReply(): // such as the one that names a new upstream
+		return s.in.hasMore()
 	case s.isBehindOthers(reason):
 		return s.isHolding() // this neither starts nor ends a hold
-	case !reason.holdsCommands() || s.midReply() || u != nil && s.listener.tunnel:
+	case !reason.holdsCommands() || s.midReply():
 		return false
 	case u != nil && s.pending.CurrentFullySent():
 		return s.hasUnsentInput() // behind replies that a frozen master may never send
@@ -127,9 +131,8 @@ func (s *session) hasHeldCommand(reason waitReason) bool {
 	return s.pending != nil && !s.pending.HasOnlyInternal() || s.in.hasMore()
 }
 
-// isBehindOthers reports whether the session's next command waits only for the replies to commands
-// of holdfast, such as the one that names a new upstream, or for room in a socket that others have filled.
+// isBehindOthers reports whether the session's next command waits only for room in a socket that others
+// have filled.
 func (s *session) isBehindOthers(reason waitReason) bool {
-	return reason == waitReplies && s.in.stalled && s.pending != nil && s.pending.HasOnlyInternal() ||
-		reason == waitSocket && s.pending == nil && s.upstream.isShared()
+	return reason == waitSocket && s.pending == nil && s.upstream.isShared()
 }

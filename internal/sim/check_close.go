@@ -20,7 +20,6 @@ func (w *world) checkClose(c *client, reason string) {
 	w.recordConditions()
 	if c.complete > 0 {
 		w.checkWait(c.pending[0])
-		c.pending[0].recordGivenUp()
 	}
 	w.report(w.judgeClose(c, reason), "close-"+reason, "%s is closed with %d commands unanswered", c.name, len(c.pending))
 }
@@ -43,7 +42,7 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return correct.when(c.left)
 	case "tunnel":
 		expired := w.net.Now()+w.network.LateBy >= c.connectedAt+c.maxWait() && c.mayBeHeld(since) && !c.hadUpstream(since, func(u *upstream) bool { return u.user == c })
-		return correct.when(c.tunnel() && (expired || c.left || c.hadUpstream(since, func(u *upstream) bool {
+		return correct.when(c.tunnel() && (expired || anyPending((*command).mayHaveExpired) || c.left || c.hadUpstream(since, func(u *upstream) bool {
 			return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) || c.process.mayBeInMinority(u.node, w.net.Now())
 		}) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
 			or(knownAs("missing-run-id-drops-connections").when(c.tunnel() && c.hadUpstream(since, c.leftWithoutRunID)))

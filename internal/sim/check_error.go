@@ -21,7 +21,6 @@ func (w *world) checkError(cmd *command, frame string) {
 			c.largeRefusedAt = c.expiredAt
 		}
 	}
-	cmd.recordGivenUp()
 	w.report(w.judgeError(cmd, code, frame), "error-"+code, "%v gets %s", cmd, shorten(frame, 200))
 	if code == "UNCERTAIN" {
 		cmd.outcome = uncertain
@@ -103,7 +102,9 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 	case "WRONGPASS", "NOAUTH":
 		return correct.when(c.passwordChanged() || c.unauthenticated)
 	case "NOREPLICAS": // a new master gets max_wait to find its replicas
-		early := func(p *process) bool { return w.net.Now()+waitSlack < p.changedMasterAt(last.at)+c.maxWait() }
+		early := func(p *process) bool {
+			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at), cmd.issuedAt)+c.maxWait()
+		}
 		return correct.when(!early(c.process) && !slices.ContainsFunc(c.formerProcesses, early)).
 			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept())).
 			or(knownAs("reload-forgets-promotion").when(!early(c.process)))
@@ -133,8 +134,7 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 // judgeExpiry judges the claim that cmd has waited too long.
 func (w *world) judgeExpiry(cmd *command) verdict {
 	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
-		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0)).
-		or(knownAs("wait-starts-again").when(cmd.neededReplicas() > 0 && cmd.previous != nil && cmd.previous.waits.held > 0 && cmd.previous.mayHaveExpired()))
+		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0))
 }
 
 func (cmd *command) mayHaveExpired() bool {

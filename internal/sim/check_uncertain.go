@@ -87,7 +87,7 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 	unanswered := a.repliedAt == never || a.Closed() && c.mayHaveUnreadReplies(a)
 	switch {
 	case w.isRecoverable(cmd, a):
-		return knownAs("hold-limit-drops-replies").when(a.overHoldLimit)
+		return violation
 	case unanswered && (a.BrokeAt() > 0 || a.Retransmitting() && w.net.Now()-a.at > a.by.nodeTimeout()), unanswered && w.leftReplacedNode(c, a.upstream), w.answeredAfterSelection(a):
 		return correct
 	case c.replicaOnly() && c.lackedMaster(a.at): // the listener changes its replica
@@ -100,8 +100,8 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 		return exemptAs("full-master")
 	case c.leftWithoutRunID(a.upstream):
 		return knownAs("missing-run-id-drops-connections")
-	case cmd.exceedsHoldBytes():
-		return knownAs("hold-limit-drops-replies")
+	case cmd.exceedsHoldBytes() && w.net.Now()-a.at >= a.by.nodeTimeout() && c.hadView(a.at, func(v *sentinel.View) bool { return v.State == sentinel.Doubt }):
+		return exemptAs("unanswered-at-deadline")
 	}
 	return exemptAs("unanswered-at-deadline").when(slices.ContainsFunc(c.pending, (*command).mayHaveExpired))
 }
@@ -121,7 +121,7 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
 	})
 	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at) && !a.Blackholed()
-	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !cmd.exceedsHoldBytes() && !c.left && !w.slowNetwork() && a.owners == 1
+	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !c.left && !w.slowNetwork() && a.owners == 1
 }
 
 // leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked

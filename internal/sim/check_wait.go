@@ -6,11 +6,9 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"holdfast/config"
-	"holdfast/sentinel"
 )
 
 // Each part of a command's wait is attributed to one cause, and each cause has its own limit.
@@ -28,10 +26,8 @@ const (
 
 // waitTimes is where a command has spent its time.
 type waitTimes struct {
-	held      time.Duration // in holdfast, also behind held commands
-	stretch   time.Duration // the part of held since its client last had a master
-	absent    time.Duration // the part of stretch in which no master was in service
-	behindOwn time.Duration // the part of held in which a silent node had holdfast's own command
+	held   time.Duration // in holdfast, also behind held commands
+	absent time.Duration // the part of held in which no master was in service
 
 	// These count only while it is its client's oldest command.
 	blocked     time.Duration // at a node, as it has asked for
@@ -42,8 +38,8 @@ type waitTimes struct {
 	otherLogin  time.Duration // held only because the login of other clients is refused
 	unexplained time.Duration
 
-	restartedAt time.Duration
-	indirect    bool // a part was attributed by facts that may concern other commands
+	lastHeldAt time.Duration
+	indirect   bool // a part was attributed by facts that may concern other commands
 }
 
 // checkServing checks that a process with clients has a reason not to serve. So its Views can explain
@@ -140,46 +136,12 @@ func (w *world) mayAwaitConfirmation(cmd *command) bool {
 }
 
 func (w *world) measureHold(c *client) {
-	head := c.pending[0]
-	var servedAt time.Duration
-	if before := head.previous; before != nil && !strings.HasPrefix(before.failure, "-MASTERDOWN no master for") {
-		servedAt = before.answeredAt
-	}
-	for _, a := range head.attempts {
-		if !strings.Contains(a.refusal, "NOREPLICAS") || a.at < a.by.changedMasterAt(a.at)+c.maxWait()+backoffTime {
-			servedAt = max(servedAt, a.at)
-		}
-	}
-	if p := c.process; c.replicaOnly() || c.acknowledges() && p.serving { // each new node can start the wait again
-		servedAt = max(servedAt, p.changedAt)
-	}
-	end := never
-	c.hadView(head.issuedAt, func(v *sentinel.View) bool { // a master that fails while the client connects to it
-		at := w.net.TimeOf(v.Since)
-		if v.Serving() && (at <= end && end < at+sampleInterval || w.nodeAt(v.Master).wasBetween(at, at+sampleInterval, isSilent)) {
-			servedAt = max(servedAt, at)
-		}
-		end = at
-		return false
-	})
-	for _, u := range slices.Backward(c.holdfast.upstreams) {
-		if u.openedAt < head.issuedAt {
-			break
-		}
-		if u.user == nil && u.BrokeAt() > 0 {
-			servedAt = max(servedAt, u.openedAt)
-		}
-	}
-	behindOwn := c.mayAwaitOwnCommand(0)
 	for _, cmd := range c.pending[:c.complete] {
 		t := &cmd.waits
-		if t.restartedAt < servedAt {
-			t.restartedAt, t.stretch, t.absent = servedAt, 0, 0
+		if w.net.Now()-t.lastHeldAt > max(c.maxWait(), c.process.nodeTimeout())-waitSlack { // a master has had it for that long
+			t.held, t.absent = 0, 0
 		}
-		if behindOwn {
-			t.behindOwn += sampleInterval
-		}
-		t.held, t.stretch = t.held+sampleInterval, t.stretch+sampleInterval
+		t.held, t.lastHeldAt = t.held+sampleInterval, w.net.Now()
 		if !c.process.serving && !c.replicaOnly() {
 			t.absent += sampleInterval
 		}
@@ -191,18 +153,8 @@ func (w *world) judgeWait(cmd *command) verdict {
 	slack := waitSlack + w.transferTime()
 	limit, connectLimit := c.maxWait()+slack, max(c.maxWait(), c.process.nodeTimeout())+slack
 	switch {
-	case t.unexplained > slack:
+	case t.unexplained > slack, t.absent > limit, t.held > connectLimit:
 		return violation
-	case t.held > limit && c.tunnel() && c.hadUpstream(cmd.issuedAt, func(u *upstream) bool { return u.openedAt >= c.connectedAt }):
-		return knownAs("tunnel-ignores-max-wait")
-	case t.stretch <= 2*connectLimit && (t.stretch > connectLimit || t.absent > limit) && cmd.mayWaitTwice():
-		return knownAs("wait-starts-again")
-	case (t.stretch > connectLimit || t.absent > limit) && t.behindOwn > 0 && t.stretch-t.behindOwn <= connectLimit:
-		return knownAs("unsent-command-has-no-deadline")
-	case t.absent > limit, t.stretch > connectLimit:
-		return violation
-	case t.held > connectLimit, t.held > limit && t.stretch <= limit:
-		return knownAs("wait-starts-again")
 	case t.otherLogin > slack:
 		return knownAs("refused-login-delays-other-clients")
 	case t.held > limit:
@@ -211,19 +163,6 @@ func (w *world) judgeWait(cmd *command) verdict {
 		return exemptAs("silent-node")
 	}
 	return correct
-}
-
-// mayWaitTwice reports whether cmd, or a command before it, has had a master, but may have waited for
-// replicas, for one of several connections, or for a switchover to begin.
-func (cmd *command) mayWaitTwice() bool {
-	c, withMaster := cmd.client, cmd.waits.stretch-cmd.waits.absent
-	for first := cmd; first != nil && first.waits.held > 0 && withMaster > 0; first = first.previous {
-		if c.acknowledges() || first.script != "" && c.w.minReplicas > 0 || c.metFullNode(cmd.issuedAt) ||
-			first.args[0] == "SELECT" && c.listener.Mode == config.Shared || first.guards != nil && c.w.switchovers && withMaster <= watchPause {
-			return true
-		}
-	}
-	return false
 }
 
 // checkWait judges the wait of a client's oldest command.
@@ -239,8 +178,8 @@ func (w *world) checkWait(cmd *command) {
 	}
 	if v := w.judgeWait(cmd); v != correct {
 		c.stuck = v == violation
-		w.report(v, "max-wait", "%v, with max_wait %v, was held for %v (%v at a stretch, %v of that without a master), and waited %v for a silent node, %v for replicas and %v without a reason",
-			cmd, c.maxWait(), t.held, t.stretch, t.absent, t.silent, t.confirming, t.unexplained)
+		w.report(v, "max-wait", "%v, with max_wait %v, was held for %v (%v of that without a master), and waited %v for a silent node, %v for replicas and %v without a reason",
+			cmd, c.maxWait(), t.held, t.absent, t.silent, t.confirming, t.unexplained)
 	}
 }
 

@@ -23,7 +23,6 @@ type upstream struct {
 	user           *client // whose token it has carried last
 	refused        bool    // the node has returned an error on it
 	control        bool    // it asks for confirmations
-	overHoldLimit  bool    // a client has left it with replies due, and may have exceeded hold.max_bytes
 
 	requests, replies frameStream
 	unanswered        []*attempt
@@ -165,13 +164,6 @@ func (w *world) recordAttempt(p *process, cmd *command, a *attempt) {
 func (cmd *command) addAttempt(a *attempt) {
 	if cmd.attempts = append(cmd.attempts, a); len(cmd.attempts) == 1 {
 		cmd.failingSince = max(cmd.client.lastResultAt, cmd.client.connectedAt)
-	}
-}
-
-// recordGivenUp records that holdfast has answered cmd with an error, or closed its client.
-func (cmd *command) recordGivenUp() {
-	for _, a := range cmd.attempts {
-		a.overHoldLimit = a.overHoldLimit || a.open() && cmd.exceedsHoldBytes()
 	}
 }
 

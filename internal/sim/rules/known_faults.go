@@ -14,16 +14,12 @@ var KnownFaults = []KnownFault{
 	{"failover-drops-unread-messages", 1, "TestSlowSubscriberGetsMessagesFromBeforeFailover", "a failover drops the messages that holdfast has left in the socket of a subscriber that reads slowly, and the subscriber stays connected"},
 
 	// Errors, waits and closes.
-	{"wait-starts-again", 11, "TestCommandHasOneDeadline", "max_wait starts again when a client gets a master and loses it, and a wait for replicas continues that of the command before"},
-	{"tunnel-ignores-max-wait", 5, "TestTunnelWaitsAtMostMaxWait", "a tunnel that has a connection holds its input beyond max_wait"},
 	{"reload-forgets-promotion", 2, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
 	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
-	{"unsent-command-has-no-deadline", 1, "TestCommandBehindOwnCommandExpires", "a command never expires while a silent node has one of holdfast's own before it, such as CLIENT SETNAME"},
 	{"hold-counts-as-unreplicated", 1, "TestMaxUnreplicatedSurvivesAbortedFailover", "max_unreplicated refuses writes after a hold, in which no confirmation was requested"},
 	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
-	{"hold-limit-drops-replies", 2, "TestHoldLimitAwaitsWritesInFlight", "over hold.max_bytes, writes in flight get -UNCERTAIN although their master answers"},
 	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
 }

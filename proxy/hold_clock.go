@@ -1,0 +1,128 @@
+package proxy
+
+import "time"
+
+// A client can be held several times before a command is answered, as when a new master fails too.
+// The holds of each command add up, so that its wait does not start again.
+
+// holdClock measures for how long each command of a client has been held. Only a hold that outlasts a
+// tick gets one, so that a dial or a check allocates nothing.
+type holdClock struct {
+	elapsed   time.Duration // the sum of the client's holds, up to updatedAt
+	updatedAt instant
+	running   bool
+
+	marks    []holdMark // the input that has been held and is not answered yet, oldest first
+	accepted int        // how many of them have a lastSeq
+}
+
+// holdMark is input that began to wait within one tick. Held input is not parsed, so it is known by
+// its offset until its commands are accepted.
+type holdMark struct {
+	start   time.Duration // holdClock.elapsed when it began to wait
+	end     uint64        // its end in the client's input
+	lastSeq uint32        // the sequence number of its last command
+}
+
+// heldFor returns for how long the session's oldest command has been held in total.
+func (s *session) heldFor(now instant) time.Duration {
+	switch c := s.extras().holdClock; {
+	case c != nil:
+		for i, m := range c.marks {
+			if i >= c.accepted || !s.isAnswered(m.lastSeq) {
+				return c.read(now) - m.start
+			}
+		}
+	case s.isHolding():
+		return now.Sub(s.wait.since)
+	}
+	return 0
+}
+
+func (s *session) isAnswered(seq uint32) bool { return int32(s.stopwatch.answered-seq) >= 0 }
+
+func (c *holdClock) read(now instant) time.Duration {
+	if c.running {
+		return c.elapsed + now.Sub(c.updatedAt)
+	}
+	return c.elapsed
+}
+
+// isHoldOver reports whether the session has had a master for so long that its earlier holds no longer
+// count. Otherwise a command that blocks for days would expire in a short failover.
+func (l *loop) isHoldOver(s *session, now instant) bool {
+	c := s.extras().holdClock
+	return c != nil && !c.running && now.Sub(c.updatedAt) > l.servingTimeout(s)
+}
+
+// runHoldClock marks the input that has arrived during a hold.
+func (l *loop) runHoldClock(s *session) {
+	c := s.extras().holdClock
+	switch {
+	case c == nil || c.running:
+	case l.isHoldOver(s, s.wait.since):
+		c, s.extra.holdClock = nil, nil
+	default:
+		c.running, c.updatedAt = true, max(c.updatedAt, s.wait.since)
+	}
+	isNew := c == nil
+	if isNew {
+		if l.now.Sub(s.wait.since) < tickInterval || s.listener.tunnel {
+			return
+		}
+		c = &holdClock{updatedAt: s.wait.since, running: true}
+		s.editExtras().holdClock = c
+	}
+	first, start := c.read(l.now), c.read(l.now)
+	if isNew { // it may have been handed over after a long hold
+		first, start = 0, min(start, 2*tickInterval)
+	}
+	if c.dropAnswered(s); len(c.marks) == 0 { // the oldest command may not have been read yet
+		c.marks, c.accepted = append(c.marks, holdMark{start: first, lastSeq: s.stopwatch.answered + 1}), 1
+	}
+	switch last := &c.marks[len(c.marks)-1]; {
+	case last.end == s.stats.bytesIn:
+	case c.accepted < len(c.marks) && last.start/tickInterval == start/tickInterval:
+		last.start, last.end = start, s.stats.bytesIn
+	default:
+		c.marks = append(c.marks, holdMark{start: start, end: s.stats.bytesIn})
+	}
+}
+
+// stopHoldClock stops the clock of a session that is not held, and frees it once all commands that
+// were held are answered.
+func (l *loop) stopHoldClock(s *session) {
+	c := s.extras().holdClock
+	if c == nil || s.isHolding() {
+		return
+	}
+	if c.running {
+		c.elapsed, c.updatedAt, c.running = c.read(l.now), l.now, false
+	}
+	if c.dropAnswered(s); len(c.marks) == 0 || !s.has(outAtMaster|outAtReplica|outInput) {
+		s.extra.holdClock = nil
+	}
+}
+
+func (c *holdClock) dropAnswered(s *session) {
+	if s.batch == nil { // its commands may return to the input
+		s.numberHeldInput(len(s.in.buf))
+	}
+	for c.accepted > 0 && s.isAnswered(c.marks[0].lastSeq) {
+		c.marks, c.accepted = c.marks[1:], c.accepted-1
+	}
+}
+
+// numberHeldInput gives a lastSeq to the marks whose input is accepted, and reports whether others
+// remain. unparsed is the size of the input that is neither accepted nor in the backlog.
+func (s *session) numberHeldInput(unparsed int) (more bool) {
+	c := s.extras().holdClock
+	if c == nil {
+		return false
+	}
+	offset := s.stats.bytesIn - uint64(unparsed+s.in.backlog.len())
+	for ; c.accepted < len(c.marks) && c.marks[c.accepted].end <= offset; c.accepted++ {
+		c.marks[c.accepted].lastSeq = uint32(s.stats.commands)
+	}
+	return c.accepted < len(c.marks)
+}
