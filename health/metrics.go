@@ -192,6 +192,7 @@ func (out metricSink) listeners(st proxy.Stats) {
 		labels := []string{"listener", l.Address, "master", l.Master, "mode", l.Mode}
 		out.gauge("clients", "Connected clients.", float64(l.Clients), labels...)
 		out.gauge("listener_bound", "1 if the listener is accepting connections.", boolToFloat(l.Bound), labels...)
+		out.gauge("listener_failing_fast", "1 if commands fail at once, because an outage has outlasted fail_fast_after.", boolToFloat(l.FailingFast), labels...)
 		out.counter("listener_connections_total", "Client connections accepted by the listener.", l.Connections, labels...)
 		out.counter("listener_denied_total", "Clients closed because their address is not in the listener's networks.", l.Denied, labels...)
 		out.counter("listener_bad_proxy_headers_total", "Connections closed because a PROXY header was missing, invalid, or sent by an address that is not in proxy_protocol.", l.BadProxyHeaders, labels...)

@@ -193,6 +193,9 @@ func listenerState(l proxy.ListenerStats) string {
 	if l.TLS != nil {
 		state += " (TLS)"
 	}
+	if l.FailingFast {
+		state += "; failing fast"
+	}
 	if l.Announce != "" {
 		state += "; announced as " + l.Announce
 	}

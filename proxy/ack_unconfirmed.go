@@ -167,7 +167,7 @@ func (acks *ackTracker) waivesConfirmation(v *sentinel.View, now instant) bool {
 // because of acknowledge_without or because an error would lose the data in it.
 func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired bool, errReply []byte) {
 	v, limit := acks.backend.view, time.Duration(acks.listener.cfg.AcknowledgeTimeout)
-	masterLost, deadline := v.Serving() && otherMaster(v, w.view), w.repliedAt.Add(limit)
+	masterLost, deadline := v.Serving() && otherMaster(v, w.view) || acks.listener.failingFast.Load(), w.repliedAt.Add(limit)
 	switch {
 	case acks.waivesConfirmation(w.view, now), now >= deadline && v.Serving() && acks.mayContinue(w.view):
 		return true, nil

@@ -42,7 +42,7 @@ func (l *loop) tryAttach(s *session) {
 // auth probe.
 func (l *loop) mayAttach(s *session) bool {
 	backend := s.backend
-	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || s.wait.retry.isActive(l.now) || l.pendingAwaitReplicas(s) {
+	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || s.wait.retry.isActive(l.now) || l.pendingAwaitReplicas(s) || l.failsFast(s) {
 		return false
 	}
 	return (backend.priority.isOver(l.now) || s.hasReconnectPriority()) && l.ensureAuthProbed(s)

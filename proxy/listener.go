@@ -36,6 +36,7 @@ type listener struct {
 	silent          *silentConns
 	setups          sync.WaitGroup // counts the goroutines that run setUp
 	clients         atomic.Int64
+	failingFast     atomic.Bool          // set by watchOutages; loops use their own copy
 	registerAddress func(address string) // tells the dialers that the address belongs to holdfast and not to a node
 
 	unassigned      atomic.Int64 // clients accepted but not yet owned by a loop
@@ -293,7 +294,7 @@ func (lis *listener) stats() ListenerStats {
 		lis.addEndpointStats(&st)
 		return st
 	}
-	st.MaxWait = lis.maxWait().Seconds()
+	st.MaxWait, st.FailingFast = lis.maxWait().Seconds(), lis.failingFast.Load()
 	for _, l := range lis.proxy.loops {
 		st.add(l.traffic[lis.index].published.Load())
 	}

@@ -76,6 +76,8 @@ type loop struct {
 	usage   memoryUsage
 	traffic []*trafficCounters // by listener index
 
+	failingFast []bool // by listener index
+
 	mu      sync.Mutex // guards the fields below, and keeps wakeFD from being signalled after it is closed
 	tasks   []func(*loop)
 	stopped bool
@@ -109,6 +111,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		backend.offsetQuery = offsetQuery{backend: backend, control: controlConn{owner: &backend.offsetQuery}, requested: true}
 		l.backends = append(l.backends, backend)
 	}
+	l.failingFast = make([]bool, len(p.listeners))
 	for _, lis := range p.listeners {
 		l.traffic = append(l.traffic, &trafficCounters{})
 		if lis.cfg.Acknowledge != config.AckMaster || lis.cfg.MaxUnreplicated > 0 {

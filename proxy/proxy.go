@@ -103,6 +103,8 @@ type master struct {
 	waiting    atomic.Int64          // clients waiting for an upstream
 	inFailover atomic.Bool           // set by watchViews from the end of a serving View until no client is waiting
 
+	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
+
 	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
 
 	mu           sync.Mutex // guards the fields below
@@ -154,6 +156,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 			if role == config.RoleMaster {
 				m.restarts = connect.NewRestartCheck(p.nodes, m.redisLogin, p.nodeTimeout, tracker, &m.server)
 			}
+			m.unansweredSince = group.Tracker(lc.Master).UnansweredSince
 			byName[m.name] = m
 			p.masters = append(p.masters, m)
 		}
@@ -232,6 +235,9 @@ func (p *Proxy) Run(ctx context.Context) {
 		accepting.Go(func() { lis.serve(p.acceptCtx, handshakeCtx) })
 		if lis.endpoint != nil {
 			helpers.Go(func() { lis.endpoint.Run(watchCtx) })
+		}
+		if lis.cfg.FailFastAfter != 0 {
+			helpers.Go(func() { lis.watchOutages(watchCtx) })
 		}
 		if lis.tls != nil {
 			accepting.Go(func() { lis.tls.Keys.Follow(handshakeCtx, p.log) })

@@ -64,7 +64,7 @@ func (l *loop) routeToReplica(s *session, buf []byte) bool {
 		r, deferred = l.chooseReplica(s, b, buf[:end])
 	}
 	switch {
-	case r == nil && !s.needsAuthProbe():
+	case r == nil && (!s.needsAuthProbe() || l.failsFast(s)):
 		l.recycleBatch(b)
 		return false
 	case r == nil: // its input must wait until a master has decided whether it needs a login

@@ -24,6 +24,9 @@ func (s *session) encodeReply(r inflight.Reply, now instant) []byte {
 		return holdExpiredError(s, now)
 	case inflight.ReplyPipelineAborted:
 		return []byte("-MASTERDOWN an earlier command of this pipeline or transaction waited longer than hold.max_wait; the command was not executed\r\n")
+	case inflight.ReplyFailFast:
+		m := s.backend.master
+		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q for over %v (fail_fast_after): %s; the command was not executed\r\n", m.role, m.name, s.listener.cfg.FailFastAfter, legible.Line(m.outageReason()))
 	case inflight.ReplyHoldFull:
 		return fmt.Appendf(nil, "-MASTERDOWN no %s for %q, and the waiting commands exceed hold.max_bytes; this client had the most data waiting; the command was not executed\r\n", s.backend.master.role, s.backend.master.name)
 	case inflight.ReplyBusy:
@@ -76,7 +79,7 @@ func refuseReasonOf(r inflight.Reply) refuseReason {
 	switch r {
 	case inflight.ReplyUncertain, inflight.ReplyStaleMaster, inflight.ReplyTooSlow:
 		return refusedUncertain
-	case inflight.ReplyHoldExpired, inflight.ReplyPipelineAborted:
+	case inflight.ReplyHoldExpired, inflight.ReplyPipelineAborted, inflight.ReplyFailFast:
 		return refusedExpired
 	case inflight.ReplyHoldFull:
 		return refusedHoldBytes

@@ -67,7 +67,7 @@ func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 	u, table := s.upstream, s.backend.master.server.Table()
 	if !u.isShared() || table == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
-		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || s.pin.remaining > 0 ||
+		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || l.failsFast(s) || s.pin.remaining > 0 ||
 		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || s.backend.pinWritesUsers[u.shared.pool.key.user] {
 		return 0
 	}
@@ -144,7 +144,7 @@ func (l *loop) handlePartial(s *session, partial []byte) {
 		l.bufferPartial(s, partial)
 	case !s.auth.authenticated:
 		l.onProtocolError(s, errUnauthenticatedBulk)
-	case s.in.abort.active():
+	case l.abortsNext(s):
 		l.abortCommand(s, s.backend.master.route(partial))
 		s.in.partial = partialDiscarded
 	case s.listener.mayHideLogin(partial):
@@ -236,7 +236,7 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return l.rejectHTTP(s)
 	case !s.auth.authenticated:
 		return l.handleUnauthenticated(s, k, frame)
-	case s.in.abort.active():
+	case l.abortsNext(s):
 		l.abortCommand(s, r)
 		return s.phase != phaseClosed && !s.closure.closing
 	}

@@ -31,6 +31,7 @@ func (l *loop) advance(s *session) {
 	if u := s.upstream; u.isExclusive() && u.readPending {
 		l.readUpstream(u)
 	}
+	failsLater := l.failsFast(s) && l.failAccepted(s)
 	if s.isHolding() && s.backend.view.Serving() {
 		l.readHeldInput(s)
 	} else {
@@ -48,7 +49,7 @@ func (l *loop) advance(s *session) {
 		return
 	}
 	l.updateHold(s, reason)
-	if s.isHolding() || s.out.writeClosed || l.shouldCloseWhenIdle(s) {
+	if s.isHolding() || failsLater || s.out.writeClosed || l.shouldCloseWhenIdle(s) {
 		until = l.now // see onDeadline
 	}
 	l.setDeadline(s, until)

@@ -42,6 +42,8 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 		return waitClient, 0
 	case s.batch != nil:
 		return waitReplica, 0
+	case l.refusesInput(s):
+		return notBlocked, 0
 	case s.phase == phaseRetryWait:
 		return waitRetry, l.now
 	case u != nil && u.state == upstreamClosedByNode:

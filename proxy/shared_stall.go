@@ -109,6 +109,9 @@ func (l *loop) checkExclusive(u *upstream) {
 	if u.session.pending == nil {
 		return
 	}
+	if s := u.session; s.listener.cfg.FailFastAfter != 0 && !s.mayBeBlocked() && l.now.Sub(u.silentSince()) > silenceThreshold {
+		u.backend.master.tracker.Doubt(u.view, "a reply is overdue") // the outage counts from the first unanswered probe
+	}
 	since := min(u.session.lastSend.at, l.now.Add(-2*deliveryTimeout)) // even if the client keeps sending
 	switch {
 	case l.now.Sub(u.lastReadAt) < deliveryTimeout:

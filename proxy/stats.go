@@ -191,6 +191,8 @@ type ListenerStats struct {
 	MaxWait            float64               `json:"max_wait"`            // maximum time in seconds that a command from its clients is held
 	Acknowledge        config.Replicas       `json:"acknowledge"`         // which nodes must have a write before the client gets the reply
 	AcknowledgeWithout config.ShortagePolicy `json:"acknowledge_without"` // how writes are handled while the master has too few replicas
+
+	FailingFast bool `json:"failing_fast,omitempty"` // commands fail at once, because an outage has outlasted fail_fast_after
 }
 
 // TLS describes a listener's certificate and its failed handshakes.

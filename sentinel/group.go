@@ -83,7 +83,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 	for name, login := range masters {
 		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout}
 		probe := func(ctx context.Context, addr string) machine.Probe {
-			result := p.probe(ctx, addr)
+			result := g.trackers[name].unanswered.probe(ctx, p, addr)
 			result.MasterAddr = resolver.CachedAddr(result.Master)
 			lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next probe
 			defer cancel()

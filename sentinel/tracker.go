@@ -30,7 +30,8 @@ type Tracker struct {
 
 	selector     atomic.Pointer[ReplicaSelector] // nil without a listener with role: replica
 	greeting     atomic.Pointer[Greeting]
-	prober       prober     // for switchovers; probe and demote use it too
+	prober       prober // for switchovers; probe and demote use it too
+	unanswered   unansweredProbes
 	switchoverMu sync.Mutex // locked during a switchover
 
 	inputs        chan machine.Input
@@ -63,6 +64,7 @@ func newTracker(name string, opts machine.Options, probe func(context.Context, s
 		name: name, opts: opts, probe: probe, demote: demote, poll: poll,
 		log:           log.With().Str("master", name).Logger(),
 		machine:       machine.New(name, opts, time.Now()),
+		unanswered:    unansweredProbes{byAddr: map[string]probeStarts{}},
 		inputs:        make(chan machine.Input),
 		barrier:       make(chan struct{}),
 		doubts:        make(chan doubtReport, 1),

@@ -101,6 +101,7 @@ const (
 	ReplyStateTooLarge      Reply = 16 // a command that would have to be replayed, but exceeds limits.replay_bytes
 	ReplyPipelineAborted    Reply = 17 // the rest of a pipeline or transaction whose start exceeded hold.max_wait
 	ReplyTooSlow            Reply = 18 // it may be why the node is silent; handed over as ReplyUncertain
+	ReplyFailFast           Reply = 19 // the outage has outlasted fail_fast_after; handed over as ReplyHoldExpired
 )
 
 // IsValidWait reports whether the server will accept the arguments of a WAIT or WAITAOF.

@@ -25,6 +25,9 @@ func (q *Queue) Export() (x Exported) {
 		if e.Kind == command.LocalReply && e.Reply() == ReplyTooSlow {
 			arg = uint16(ReplyUncertain)
 		}
+		if e.Kind == command.LocalReply && e.Reply() == ReplyFailFast {
+			arg = uint16(ReplyHoldExpired)
+		}
 		x.Entries = append(x.Entries, [4]uint32{e.size, uint32(arg), uint32(e.Kind), uint32(e.Flags)})
 	}
 	if q.confirmationsLeft > 0 {
