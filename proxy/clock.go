@@ -31,7 +31,8 @@ const (
 // backoff delays the next attempt after a failure. The zero value allows one now.
 type backoff struct {
 	until    instant
-	failures int // in a row
+	failures int32 // in a row
+	refusals int32 // how many of them were refusals; a reset of failures resets it too
 }
 
 func (b *backoff) isActive(now instant) bool { return now < b.until }
@@ -39,8 +40,18 @@ func (b *backoff) isActive(now instant) bool { return now < b.until }
 // fail counts a failure. Each doubles the delay, from minBackoff to maxBackoff.
 func (b *backoff) fail(now instant) {
 	b.delay(now, min(minBackoff<<min(b.failures, 10), maxBackoff))
+	b.refusals = min(b.refusals, b.failures)
 	b.failures++
 }
+
+// refuse is fail for an attempt that the node has answered.
+func (b *backoff) refuse(now instant) {
+	b.fail(now)
+	b.refusals++
+}
+
+// unanswered returns how many of the failures were not refusals.
+func (b *backoff) unanswered() int32 { return max(0, b.failures-b.refusals) }
 
 // delay sets a fixed delay without counting a failure.
 func (b *backoff) delay(now instant, d time.Duration) { b.until = now.Add(d) }

@@ -23,7 +23,7 @@ func sentFields(s *session) []any {
 		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,
 		&s.pin.reason, &s.pin.permanent, &s.pin.unknownState, &s.pin.remaining, &s.pin.remainingReason,
 		&s.wait.since, &s.wait.retry.failures,
-		&s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
+		&s.wait.retry.refusals, &s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
 		&s.editExtras().library, &s.editExtras().lookup, &s.editExtras().redirectID, &s.editExtras().subscribedOn,
 		&s.stats.connectedAt, &s.stats.commands, &s.stats.bytesIn, &s.stats.bytesOut,
 	}

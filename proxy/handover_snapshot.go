@@ -93,6 +93,7 @@ func (l *loop) detachSession(s *session) (Client, error) {
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
 		NodeIDs: s.extras().lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
 	}
+	snap.Refusals = s.wait.retry.refusals
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason
 	snap.Library, snap.SubscribedOn = s.extras().library, s.extras().subscribedOn
 	if !l.isHoldOver(s, l.now) {
@@ -223,7 +224,7 @@ func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener
 		in:        clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
 		out:       clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
 		pin:       pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},
-		wait:      waitState{retry: backoff{failures: snap.Attempts}},
+		wait:      waitState{retry: backoff{failures: snap.Attempts, refusals: snap.Refusals}},
 		auth:      authState{access: accessState(snap.Access)},
 		stats:     sessionStats{int64(snap.Stats[0]), snap.Stats[1], snap.Stats[2], snap.Stats[3]},
 		stopwatch: stopwatch{answered: uint32(snap.Stats[1])},

@@ -80,7 +80,7 @@ func (l *loop) retryAfterRoleMismatch(u *upstream) {
 	u.setState(upstreamDraining)
 	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
 	u.backend.counters.add(statRoleDenied, 1)
-	s.wait.retry.fail(l.now)
+	s.wait.retry.refuse(l.now)
 	s.pending.MarkForRetry()
 }
 

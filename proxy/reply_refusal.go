@@ -44,7 +44,7 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 		}
 		if s.state.InMulti() {
 			u.setState(upstreamDraining) // the node has aborted the transaction
-			s.wait.retry.fail(l.now)
+			s.wait.retry.refuse(l.now)
 		} else {
 			s.wait.retry.delay(l.now, noReplicasRetryDelay) // for a draining upstream, which skips delayRetry
 		}
@@ -56,7 +56,7 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 	}
 	u.setState(upstreamDraining)
 	backend.master.tracker.Doubt(u.view, "replied "+firstLine(frame))
-	s.wait.retry.fail(l.now)
+	s.wait.retry.refuse(l.now)
 	if bytes.HasPrefix(frame, []byte("-UNBLOCKED ")) {
 		s.pending.MarkUnsent(s.pending.BytesSentAfterCurrent()) // the node does not process further input from a client that was blocked
 	}

@@ -149,7 +149,7 @@ func (l *loop) rebuildPending(s *session) {
 		Evidence: inflight.Evidence{
 			Table: m.server.Table(), Replica: m.role == config.RoleReplica, ReissueBlocking: l.proxy.reissueBlocking, ClientLeft: s.in.peerClosed,
 			Node: node, Silent: silent,
-			Exhausted: s.wait.retry.failures > maxResendAttempts && !intact && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
+			Exhausted: s.wait.retry.unanswered() > maxResendAttempts && !intact && !s.pending.HasRetries(), // a refusal shows that the commands break no connections
 		},
 		State: s.state, Waited: l.now.Sub(s.lastSend.at),
 		NamesClient: func(cmd []byte) bool { return s.extras().lookup.referencedClient(resp.Args(nil, cmd)) != 0 },

@@ -77,8 +77,7 @@ func (cmd *command) judgeSuspicion() verdict {
 			silent++
 		}
 	}
-	return exemptAs("command-may-harm-node").when(broken > maxResends || silent > 1).
-		or(knownAs("refusal-counts-as-broken-connection").when(broken > 0 && broken+len(refusing) > maxResends))
+	return exemptAs("command-may-harm-node").when(broken > maxResends || silent > 1)
 }
 
 // judgeInterruption judges that the client does not get the node's reply to a.

@@ -19,7 +19,6 @@ var KnownFaults = []KnownFault{
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
 	{"hold-counts-as-unreplicated", 1, "TestMaxUnreplicatedSurvivesAbortedFailover", "max_unreplicated refuses writes after a hold, in which no confirmation was requested"},
-	{"refusal-counts-as-broken-connection", 1, "TestRefusalsDoNotMakeCommandSuspect", "refusals count towards the four broken connections after which a command is not sent again"},
 	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
 	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
 }

@@ -45,13 +45,15 @@ type Session struct {
 
 	// Release 8f31a87 ignores these fields and resets their values.
 	Waited             int64           `json:"Waited,omitempty"` // nanoseconds that its oldest command has waited
-	Attempts           int             `json:"Tries,omitempty"`
+	Attempts           int32           `json:"Tries,omitempty"`
 	PinRemaining       uint8           `json:"Run,omitempty"`
 	PinRemainingReason command.Pin     `json:"RunWhy,omitempty"`
 	ProxiedPeer        *netip.AddrPort `json:"Peer,omitempty"`
 	Library            string          `json:"Library,omitempty"` // the start of a library name that the node has refused
 
 	SubscribedOn *Master `json:"SubscribedOn,omitempty"` // the master that a subscriber has lost; releases up to 6eed6d8 ignore it
+
+	Refusals int32 `json:"Refusals,omitempty"` // how many of Attempts a node has refused; releases up to 6eed6d8 ignore it
 
 	// SilentOn replaces Listener for a connection whose PROXY header has not begun. Releases up to
 	// 6eed6d8 find no listener for it, and so leave it with the sender.
