@@ -84,3 +84,12 @@ func (l *loop) delayRetry(s *session) {
 	l.setPhase(s, phaseRetryWait)
 	s.wait.retry.delay(l.now, noReplicasRetryDelay)
 }
+
+// wasTurnedAway reports whether the session's commands wait for another attempt, because the last
+// one has failed or the node has no connection left for it.
+func (s *session) wasTurnedAway(now instant) bool {
+	if s.phase != phaseWaiting {
+		return s.phase == phaseRetryWait || s.pending.HasRetries()
+	}
+	return s.wait.retry.isActive(now) || s.backend.master.hasReservedSlot(now) && (!s.usesSharedPool() || s.backend.dials.isActive(now))
+}

@@ -82,7 +82,7 @@ func (l *loop) unblock(s *session, reason waitReason) {
 func (l *loop) onPeerClosed(s *session, reason waitReason) {
 	u := s.upstream
 	noReplyDue := u == nil || u.isExclusive() && !s.listener.tunnel && !s.pending.CurrentFullySent()
-	if reason == waitRetry || reason == waitReplicas && !s.awaitsOnlyRights(reason, l.now) || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
+	if s.wasTurnedAway(l.now) || reason == waitReplicas && !s.awaitsOnlyRights(reason, l.now) || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
 		l.closeAfterFlush(s, closeClientGone)
 	} else {
 		s.propagateEOF()

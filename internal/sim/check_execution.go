@@ -43,10 +43,7 @@ func (w *world) checkExecution(cmd *command, run *execution) {
 		return
 	}
 	if cmd.kind == kindPop && c.closed && run.at-c.closedAt > abandonDelay+w.transferTime() && cmd.end == c.written {
-		retried := slices.ContainsFunc(c.pending, func(other *command) bool {
-			return slices.ContainsFunc(other.attempts, func(a *attempt) bool { return a.refusal != "" && a.repliedAt >= c.closedAt })
-		})
-		w.report(w.judgeAbandonedPop(c, run).or(knownAs("refused-command-outlives-client").when(retried || c.metFullNode(c.closedAt-slotTime))), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
+		w.report(w.judgeAbandonedPop(c, run), "abandoned-write", "%v took an element %v after its client left", cmd, run.at-c.closedAt)
 	}
 	if c.replicaOnly() && run.Entry != nil {
 		w.report(w.judgeMasterOnReplicaListener(run), "routing", "%v was applied on a listener with role: replica", cmd)

@@ -4,7 +4,6 @@ package rules
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
 	{"max-unreplicated-has-several-clocks", 3, "TestMaxUnreplicatedHasOneClock", "max_unreplicated starts again in each event loop, and after a reload"},
-	{"refused-command-outlives-client", 1, "TestRefusedPopOfDepartedClientIsDropped", "a pop is sent after its client has left, if a new or full master has refused it or a command before it"},
 	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
