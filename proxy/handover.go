@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/proxy/internal/connect"
+	"holdfast/proxy/internal/snapshot"
 	"holdfast/proxy/internal/sys"
 )
 
@@ -214,6 +215,7 @@ func (p *Proxy) ImportScripts(scripts map[string][]Script) {
 // returns movable plus the number of sessions it found that can be handed over, now or later.
 func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 	quiescing, budget := 0, l.proxy.fds.budget()
+	tables := l.proxy.lateTables()
 	for s := range l.allSessions() {
 		if s.cannotHandOver() || s.tls != nil && !l.proxy.fds.canRelay(budget, len(detached)) {
 			continue
@@ -222,7 +224,8 @@ func (l *loop) detachForHandover(movable int) (detached []Client, _ int) {
 			break
 		}
 		if s.isQuiescent() {
-			if c, err := l.detachSession(s); err == nil {
+			if c, err := l.detachWithTable(s, tables[s.listener]); err == nil {
+				delete(tables, s.listener) // once for each batch is enough
 				detached = append(detached, c)
 				continue
 			}
@@ -254,11 +257,26 @@ type ServerInfo = connect.ServerInfo
 func (p *Proxy) ServerInfos() map[string]ServerInfo {
 	all := map[string]ServerInfo{}
 	for _, m := range p.masters {
-		if info, ok := m.server.Info(); ok {
+		info, ok := m.server.Info()
+		m.successorLacksTable.Store(len(info.Commands) == 0)
+		if ok {
 			all[m.name] = info
 		}
 	}
 	return all
+}
+
+// lateTables returns the command tables that were loaded after ServerInfos. Without one, the new
+// process could send no command of an adopted client again.
+func (p *Proxy) lateTables() map[*listener]snapshot.CommandTable {
+	tables := map[*listener]snapshot.CommandTable{}
+	for _, lis := range p.listeners {
+		if lis.master.successorLacksTable.Load() {
+			info, _ := lis.master.server.Info()
+			tables[lis] = snapshot.CommandTable{Commands: info.Commands, Docs: info.Docs}
+		}
+	}
+	return tables
 }
 
 // InheritServerInfos takes over the ServerInfos of the old process. It must be called before Run.

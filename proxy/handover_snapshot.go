@@ -86,7 +86,13 @@ func (u *upstream) isQuiescent() bool {
 // detachSession removes a quiescent session from the loop and returns its snapshot. Its descriptors
 // stay open.
 func (l *loop) detachSession(s *session) (Client, error) {
+	return l.detachWithTable(s, snapshot.CommandTable{})
+}
+
+// detachWithTable is detachSession for a receiver that may lack the command table.
+func (l *loop) detachWithTable(s *session, table snapshot.CommandTable) (Client, error) {
 	snap := snapshot.Session{
+		Table: table,
 		State: s.state, Pending: s.pending, Listener: s.listener.cfg.Address, Master: s.backend.master.name, ID: s.id, Authenticated: s.auth.authenticated, Access: uint8(s.auth.access), ReplyMode: uint8(s.out.replyMode),
 		FailoverNotified: s.out.failoverNotified, Stalled: s.in.stalled, LastBlockingSeq: s.in.lastBlockingSeq, PinPermanent: s.pin.permanent, UnknownState: s.pin.unknownState, Pin: s.pin.reason, RedirectID: s.extras().redirectID,
 		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.extras().relayedBy, ProxiedPeer: s.extras().proxiedPeer,
@@ -170,7 +176,7 @@ func (p *Proxy) Adopt(c Client) error {
 	return resume()
 }
 
-// Accept checks, without side effects, whether a client can be resumed here. To resume it, call
+// Accept checks whether a client can be resumed here. To resume it, call
 // resume once. If resume returns an error, the caller still owns the descriptors.
 func (p *Proxy) Accept(c Client) (resume func() error, err error) { return p.acceptSnapshot(c, false) }
 
@@ -187,6 +193,9 @@ func (p *Proxy) acceptSnapshot(c Client, handoverRefused bool) (resume func() er
 		return p.acceptSilent(c.Files[0], snap, handoverRefused)
 	}
 	lis := p.findListener(snap.Listener, snap.Master)
+	if lis != nil { // even if this client is refused, because the next ones rely on it
+		lis.master.server.InheritTable(snap.Table.Commands, snap.Table.Docs)
+	}
 	if err := checkListener(snap, lis); err != nil {
 		return nil, err
 	}
@@ -269,7 +278,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	if pending != nil {
 		lis.master.markForInspection(pending)
 		lis.master.identifyCommands(pending)
-		if lis.master.role == config.RoleMaster && !s.state.InMulti() {
+		if snap.MayHaveRun == nil && lis.master.role == config.RoleMaster && !s.state.InMulti() {
 			pending.AssumeReissued(lis.master.server.Table())
 		}
 		s.stopwatch.answered -= uint32(pending.NumClientCommands())

@@ -107,6 +107,8 @@ type master struct {
 
 	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
 
+	successorLacksTable atomic.Bool // see lateTables
+
 	mu           sync.Mutex // guards the fields below
 	trouble      attachTrouble
 	failovers    []FailoverReport // the last ten, oldest first

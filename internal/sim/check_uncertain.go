@@ -39,23 +39,12 @@ func (w *world) judgeUncertain(cmd *command) (v verdict) {
 		v = v.or(w.judgeInterruption(cmd, a))
 	}
 	switch {
-	case v == violation && cmd.kind == kindPop && !repeatable:
-		return knownAs("reload-makes-pop-uncertain").when(c.movedAt >= cmd.issuedAt)
 	case v == violation || !repeatable:
 		return v
-	case c.movedAt >= cmd.issuedAt && cmd.kind == kindPop && c.process.lacksCommandTable():
-		return knownAs("reload-makes-pop-uncertain")
 	case cmd.notKept():
 		return exemptAs("too-large-to-resend")
 	}
 	return cmd.judgeSuspicion()
-}
-
-// lacksCommandTable reports whether p has started before its predecessor first connected to a master.
-func (p *process) lacksCommandTable() bool {
-	return !slices.ContainsFunc(p.owner.upstreams, func(u *upstream) bool {
-		return u.openedAt < p.startedAt && !u.control && u.node.stateAt(u.openedAt).follows == nil
-	})
 }
 
 // judgeSuspicion judges that holdfast takes cmd for the cause of its failed attempts.

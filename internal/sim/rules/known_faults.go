@@ -14,7 +14,6 @@ var KnownFaults = []KnownFault{
 
 	// Errors, waits and closes.
 	{"reload-forgets-promotion", 2, "TestReloadKeepsWaitForReplicasOfNewMaster", "after a reload, a new master's -NOREPLICAS reaches the client at once"},
-	{"reload-makes-pop-uncertain", 1, "TestReloadKeepsRefusedPopUnexecuted", "after a reload, a blocking command gets -UNCERTAIN although no node has started it, or because the new process has no command table"},
 	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
 	{"hold-counts-as-unreplicated", 1, "TestMaxUnreplicatedSurvivesAbortedFailover", "max_unreplicated refuses writes after a hold, in which no confirmation was requested"},

@@ -82,6 +82,16 @@ func (s *Server) Inherit(info ServerInfo) {
 	s.MarkOutdated() // a reload is how an operator makes holdfast notice a change
 }
 
+// InheritTable takes over the Commands and Docs of the old process's Info, unless s has a table.
+func (s *Server) InheritTable(commands, docs []byte) {
+	s.loader.mu.Lock()
+	defer s.loader.mu.Unlock()
+	if len(commands) > 0 && len(s.loader.commands) == 0 {
+		s.loader.commands, s.loader.docs = commands, docs
+		s.table.Store(command.ParseTable(commands).WithDocs(docs))
+	}
+}
+
 // errServerInfoTimeout reports that a connection timed out waiting for another one to load the
 // server info.
 var errServerInfoTimeout = errors.New("timed out waiting for the node's reply to COMMAND")

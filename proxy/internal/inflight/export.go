@@ -13,6 +13,10 @@ type Exported struct {
 	SentBytes int         `json:"Sent,omitempty"` // number of bytes of Log already sent
 	Entries   [][4]uint32 `json:"Due,omitempty"`  // size, arg, kind and flags of each Entry
 	Tx        uint8       `json:"Tx,omitempty"`
+
+	// MayHaveRun has the indexes of the entries with that field set. It is nil, and not empty, from
+	// releases up to 6eed6d8.
+	MayHaveRun []int `json:"MayHaveRun,omitzero"`
 }
 
 // Export returns the contents of q, which may be nil and has no commands marked for retry.
@@ -20,7 +24,11 @@ func (q *Queue) Export() (x Exported) {
 	if q == nil {
 		return x
 	}
+	x.MayHaveRun = []int{}
 	for e := range q.All() {
+		if e.MayHaveRun {
+			x.MayHaveRun = append(x.MayHaveRun, len(x.Entries))
+		}
 		arg := e.arg
 		if e.Kind == command.LocalReply && e.Reply() == ReplyTooSlow {
 			arg = uint16(ReplyUncertain)
@@ -45,6 +53,12 @@ func (x Exported) Import() (*Queue, error) {
 	q := &Queue{log: x.Log, sentOff: x.SentBytes, tx: txMarker(x.Tx)}
 	for _, e := range x.Entries {
 		q.entries = append(q.entries, Entry{size: e[0], arg: uint16(e[1]), Kind: command.Kind(e[2]), Flags: Flags(e[3])})
+	}
+	for _, i := range x.MayHaveRun {
+		if i < 0 || i >= len(q.entries) {
+			return nil, fmt.Errorf("invalid client snapshot: there is no pending command %d", i)
+		}
+		q.entries[i].MayHaveRun = true
 	}
 	if first := &q.entries[0]; first.Kind.Subscription() {
 		q.confirmationsLeft, first.arg = int(x.Entries[0][1]), 0
@@ -89,8 +103,8 @@ func (q *Queue) Check(shared bool) (repliesDue int, err error) {
 	return repliesDue, nil
 }
 
-// AssumeReissued sets MayHaveRun on the blocking writes of an imported Queue, because the handover
-// format does not say whether an earlier master had them.
+// AssumeReissued sets MayHaveRun on the blocking writes of an imported Queue whose sender has not
+// said whether an earlier master had them.
 func (q *Queue) AssumeReissued(t *command.Table) {
 	for e, cmd := range q.All() {
 		e.MayHaveRun = e.Kind == command.Plain && t.Reissue(cmd, 0) != nil && !e.ChangesNothing(cmd, t)

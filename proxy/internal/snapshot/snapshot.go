@@ -55,6 +55,8 @@ type Session struct {
 
 	Refusals int32 `json:"Refusals,omitempty"` // how many of Attempts a node has refused; releases up to 6eed6d8 ignore it
 
+	Table CommandTable `json:"Table,omitzero"` // set if the sender has loaded it since the reload began
+
 	// SilentOn replaces Listener for a connection whose PROXY header has not begun. Releases up to
 	// 6eed6d8 find no listener for it, and so leave it with the sender.
 	SilentOn string `json:"SilentOn,omitempty"`
@@ -67,6 +69,12 @@ type Session struct {
 	// Encode and Decode convert these fields to and from EncodedState and Exported.
 	State   *command.State  `json:"-"`
 	Pending *inflight.Queue `json:"-"`
+}
+
+// CommandTable has a node's replies to COMMAND and COMMAND DOCS.
+type CommandTable struct {
+	Commands []byte `json:"Commands"`
+	Docs     []byte `json:"Docs"`
 }
 
 // Process identifies a verified master process.
