@@ -4,6 +4,7 @@ import (
 	"context"
 	"strconv"
 
+	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 	"holdfast/proxy/command"
@@ -31,6 +32,9 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 	count := max(acks.waitFor, int(acks.listener.cfg.Acknowledge), 1)
 	if acks.checksRights {
 		count = 0
+	} else if acks.waitFor == 0 && acks.listener.cfg.Acknowledge == config.AckAll {
+		// A replica that has yet to acknowledge its first offset would count as missing.
+		count = max(count, acks.requestView.ReplicaSet().Usable)
 	}
 	request = resp.AppendRequest(request, "WAIT", strconv.Itoa(count), ackWaitTimeoutArg)
 	l.sendControlRequest(cc, append(request, cmdRole...))
