@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"holdfast/node"
@@ -53,6 +54,8 @@ type ackTracker struct {
 	replicas replicaSupply
 	rights   ackRights
 	replication.Progress
+	oldest    *atomic.Pointer[unreplicatedWrite] // its part of listener.unreplicated
+	resumedAt instant                            // when view was applied
 }
 
 // ackTracker returns the tracker of the session's listener. The listener must have one, that is, it
@@ -74,6 +77,7 @@ func (l *loop) sendAckRequests() {
 			} else if acks.startRequest(l.now) {
 				l.sendAckRequest(acks)
 			}
+			l.updateClock(acks)
 		}
 	}
 }
@@ -81,7 +85,7 @@ func (l *loop) sendAckRequests() {
 // shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
 // Polling continues while the master is fenced, because the failover may be aborted.
 func (acks *ackTracker) shouldPoll(now instant) bool {
-	return (acks.rights.checkWanted || acks.HasUnreplicated() || acks.replicas.lacking || acks.replicas.isOutdated(acks.view.ReplicaSet(), acks.listener)) &&
+	return (acks.rights.checkWanted || acks.HasUnreplicated() && acks.view.Serving() || acks.replicas.lacking || acks.replicas.isOutdated(acks.view.ReplicaSet(), acks.listener)) &&
 		!acks.backend.view.MayHaveReplaced(acks.view, now.Time())
 }
 
@@ -101,7 +105,7 @@ func (acks *ackTracker) startRequest(now instant) bool {
 	default:
 		return false
 	}
-	acks.lastRequestAt, acks.checksRights = now, acks.rights.checkWanted && len(acks.sessions) == 0
+	acks.lastRequestAt, acks.checksRights = now, acks.rights.checkWanted && len(acks.sessions) == 0 && !acks.isOverdue(now)
 	acks.requestSeq++
 	acks.StartRequest(acks.requestSeq)
 	return true
@@ -136,6 +140,7 @@ func (l *loop) onAckResult(acks *ackTracker, result *ackResult, err error) {
 		if confirmedSeq < acks.requestSeq { // otherwise WAIT could keep returning at once, with replicas that do not count
 			acks.waitFor = max(c.WaitFor, result.acked+1)
 		}
+		acks.publishOldest(l.now)
 		l.recordRights(acks, nil)
 		l.recordSupply(acks, set, c, c.Lacks())
 	}
@@ -152,7 +157,7 @@ func (l *loop) applyViewToAcks(backend *backend) {
 		if !backend.view.Serving() {
 			continue
 		}
-		if otherMaster(backend.view, acks.view) {
+		if acks.view.Serving() && otherMaster(backend.view, acks.view) { // the first master keeps inherited writes
 			l.cancelAckRequest(acks)
 			acks.Progress, acks.replicas, acks.rights, acks.waitFor = replication.Progress{}, replicaSupply{}, ackRights{}, 0
 		}
@@ -160,7 +165,7 @@ func (l *loop) applyViewToAcks(backend *backend) {
 			l.closeAckConn(acks) // its handshake may be waiting for a probe that confirms the previous View
 			l.sendAckRequest(acks)
 		}
-		acks.view = backend.view
+		acks.view, acks.resumedAt = backend.view, l.now
 	}
 	l.expireAcks(backend)
 }

@@ -1,8 +1,6 @@
 package proxy
 
 import (
-	"time"
-
 	"holdfast/config"
 	"holdfast/proxy/command"
 )
@@ -77,10 +75,13 @@ func (l *loop) admit(s *session, needs replicaNeeds) admission {
 		return admitNow
 	}
 	acks, refuses := s.ackTracker(), needs&needsAck != 0 && lis.cfg.AcknowledgeWithout == config.Refuse
+	overdue := needs&needsReplication != 0 && acks.isOverdue(l.now)
 	switch supply := acks.supply(l.now); {
 	case supply == supplyAwaited && !(lis.continuesWithout() && s.hasWaitedForReplicas()), supply == supplyUnsure && refuses:
 		return admitLater
-	case supply == supplyShort && refuses, needs&needsReplication != 0 && acks.UnreplicatedFor(l.now.Time()) > time.Duration(lis.cfg.MaxUnreplicated):
+	case overdue && supply != supplyShort && acks.hasJustResumed(l.now):
+		return admitLater
+	case supply == supplyShort && refuses, overdue:
 		return admitNever
 	case refuses && acks.rights.needCheck(l.now) && !s.hasWaitedForReplicas():
 		return admitLater
@@ -188,6 +189,9 @@ func (s *session) describeAwaitedReplicas(now instant) string {
 	}
 	if rights := &s.ackTracker().rights; rights.refusal != "" {
 		return rights.explain()
+	}
+	if acks := s.ackTracker(); acks.supply(now) == supplyEnough && acks.isOverdue(now) {
+		return "the replicas of " + s.backend.view.Master + " have not confirmed an earlier write (max_unreplicated)"
 	}
 	return s.backend.view.Master + " has too few replicas (" + s.ackTracker().describeShortage() + ")"
 }

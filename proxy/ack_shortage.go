@@ -131,7 +131,8 @@ func (acks *ackTracker) noReplicasError(now instant) []byte {
 	if acks.rights.refusal != "" {
 		return []byte("-NOREPLICAS " + acks.rights.explain() + "; the command was not executed\r\n")
 	}
-	if age := acks.UnreplicatedFor(now.Time()); lis.cfg.MaxUnreplicated > 0 && age > time.Duration(lis.cfg.MaxUnreplicated) {
+	if acks.isOverdue(now) {
+		age := lis.unreplicated.age(acks.view, now)
 		return fmt.Appendf(nil, "-NOREPLICAS a write made %v ago has not been replicated yet (max_unreplicated); the command was not executed\r\n", age.Round(time.Millisecond))
 	}
 	return fmt.Appendf(nil, "-NOREPLICAS not enough replicas are connected to the master: %s (acknowledge); the command was not executed\r\n", acks.describeShortage())

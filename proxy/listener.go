@@ -33,6 +33,7 @@ type listener struct {
 	tls             *tlsAcceptor     // nil without TLS
 	endpoint        *endpoint.Server // nil unless the role is sentinel
 	access          accessFailures
+	unreplicated    unreplicatedClock
 	silent          *silentConns
 	setups          sync.WaitGroup // counts the goroutines that run setUp
 	clients         atomic.Int64

@@ -118,6 +118,7 @@ func newLoop(p *Proxy) (*loop, error) {
 			backend := l.backends[lis.master.index]
 			acks := &ackTracker{listener: lis, backend: backend, view: backend.view}
 			acks.control = controlConn{owner: acks, essential: true}
+			acks.joinClock()
 			backend.ackTrackers = append(backend.ackTrackers, acks)
 		}
 	}

@@ -107,7 +107,8 @@ type master struct {
 
 	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
 
-	successorLacksTable atomic.Bool // see lateTables
+	successorLacksTable atomic.Bool                  // see lateTables
+	lastChange          atomic.Pointer[masterChange] // nil until a master has served
 
 	mu           sync.Mutex // guards the fields below
 	trouble      attachTrouble

@@ -62,6 +62,7 @@ func (l *loop) newReadPosition(backend *backend) *readPosition {
 // of the other process are unknown.
 func (p *Proxy) BeginOverlap() (end func()) {
 	p.overlaps.Add(1)
+	p.loops[0].signal() // see updateClock
 	return func() {
 		for _, m := range p.masters {
 			if m.keys != nil {

@@ -46,6 +46,7 @@ func (backend *backend) recordMaster(v *sentinel.View, now instant) {
 		backend.masterChangedAt = now
 		backend.master.slotReservedUntil.Store(0) // the slot was on the previous master
 	}
+	backend.recordChange(v.Master, now)
 	backend.master.cursors.recordServer(v)
 	backend.lastMaster, backend.lastMasterSince = v.Master, instantOf(v.Since)
 }

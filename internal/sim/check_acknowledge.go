@@ -102,7 +102,7 @@ func (w *world) checkWaitReply(cmd *command, reported int) {
 
 // checkUnreplicated checks that a write is not sent if, when its client issued it, an earlier one of
 // its listener had been unreplicated for longer than max_unreplicated.
-func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
+func (w *world) checkUnreplicated(cmd *command, to *node) {
 	l := cmd.client.listener
 	if l.MaxUnreplicated == 0 || cmd.args[0] == "PUBLISH" || cmd.client.unauthenticated || cmd.followsWrongPassword() {
 		return
@@ -110,20 +110,13 @@ func (w *world) checkUnreplicated(p *process, cmd *command, to *node) {
 	w.limited[l.Address] = slices.DeleteFunc(w.limited[l.Address], func(earlier *command) bool {
 		return w.copies(earlier.answeredBy) >= max(1, int(l.Acknowledge))
 	})
-	worst, overdue := correct, cmd
 	for _, earlier := range w.limited[l.Address] {
-		run, v := earlier.answeredBy, violation
-		switch by := earlier.sender(); {
-		case run.node != to || run.term != to.term || !to.Has(run.Entry) || by.killed, cmd.issuedAt-earlier.answeredAt <= time.Duration(l.MaxUnreplicated)+eventDelay:
-			continue
-		case by != p, earlier.client != cmd.client && p.cfg.Limits.Loops > 1:
-			v = knownAs("max-unreplicated-has-several-clocks")
-		}
-		if v.grade < worst.grade {
-			worst, overdue = v, earlier
+		run, overdue := earlier.answeredBy, cmd.issuedAt-earlier.answeredAt > time.Duration(l.MaxUnreplicated)+eventDelay
+		if overdue && run.node == to && run.term == to.term && to.Has(run.Entry) && !earlier.sender().killed {
+			w.violate("max-unreplicated", "%v is sent, although %v has been unreplicated for %v", cmd, earlier, w.net.Now()-earlier.answeredAt)
+			return
 		}
 	}
-	w.report(worst, "max-unreplicated", "%v is sent, although %v has been unreplicated for %v", cmd, overdue, w.net.Now()-overdue.answeredAt)
 }
 
 // followsWrongPassword reports whether the last login before cmd has failed. holdfast then leaves it to the

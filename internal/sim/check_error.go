@@ -71,8 +71,7 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 		if limit := time.Duration(c.listener.MaxUnreplicated); limit > 0 && says("max_unreplicated") {
 			since, lag = since-limit, confirmableLag(limit)
 		}
-		return correct.when(c.lackedReplicas(cmd.neededReplicas(), since, lag)).
-			or(knownAs("hold-counts-as-unreplicated").when(says("max_unreplicated") && c.lackedMaster(cmd.issuedAt-2*sampleInterval)))
+		return correct.when(c.lackedReplicas(cmd.neededReplicas(), since, lag))
 	case "BUSY": // holdfast could not restore the client's state
 		return correct.when(cmd.followsRefused() || cmd.metBusyNode())
 	case "WRONGPASS", "NOAUTH":
@@ -106,8 +105,7 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at), cmd.issuedAt)+c.maxWait()
 		}
 		return correct.when(!early(c.process) && !slices.ContainsFunc(c.formerProcesses, early)).
-			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept())).
-			or(knownAs("reload-forgets-promotion").when(!early(c.process)))
+			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept()))
 	case "READONLY", "LOADING", "MASTERDOWN", "UNBLOCKED":
 		return correct.when(code == "READONLY" && c.replicaOnly()).or(exemptAs("script-error").when(cmd.script != "")).
 			or(exemptAs("too-large-to-resend").when(cmd.notKept())).or(correct.when(len(cmd.attempts)+c.brokenUpstreams(cmd.failingSince) > maxRefusals))

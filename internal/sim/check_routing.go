@@ -45,7 +45,7 @@ func (w *world) checkSend(p *process, cmd *command, to *node) {
 	}
 	w.checkRunID(p, cmd, to)
 	if cmd.writes() {
-		w.checkUnreplicated(p, cmd, to)
+		w.checkUnreplicated(cmd, to)
 	}
 }
 

@@ -61,6 +61,7 @@ func (p *process) takeOver(old *process) bool {
 	p.proxy.ImportScripts(old.proxy.ExportScripts(false))
 	p.proxy.InheritServerInfos(old.proxy.ServerInfos())
 	p.proxy.InheritCursors(old.proxy.Cursors())
+	p.proxy.InheritClocks(old.proxy.Clocks())
 	p.group.Inherit(old.group.Choices())
 	p.group.InheritLineages(old.group.Lineages())
 	p.startTracker()

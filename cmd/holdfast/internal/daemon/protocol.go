@@ -77,6 +77,7 @@ type masterState struct {
 	sentinel.Choice
 	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
 	Cursors proxy.Cursors    `json:"Cursors,omitzero"`
+	Clocks  proxy.Clocks     `json:"Clocks,omitzero"`
 	Scripts []proxy.Script   `json:"Scripts,omitempty"` // all scripts; msgScripts has those that 8f31a87 can keep
 
 	// What the sender lacks too, so that the successor need not wait for it. Without these fields

@@ -40,6 +40,11 @@ func (srv *server) masterStates(stats sentinel.Stats) map[string]masterState {
 		state.Cursors = cursors
 		states[name] = state
 	}
+	for name, clocks := range p.Clocks() {
+		state := states[name]
+		state.Clocks = clocks
+		states[name] = state
+	}
 	for name, scripts := range p.ExportScripts(false) {
 		state := states[name]
 		state.Scripts = scripts
@@ -114,6 +119,7 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
 	for name, m := range prev.masters {
 		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
+		p.InheritClocks(map[string]proxy.Clocks{name: m.Clocks})
 		p.ImportScripts(map[string][]proxy.Script{name: m.Scripts})
 		m.Scripts = nil // they may be large
 		prev.masters[name] = m
