@@ -298,7 +298,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	} else {
 		s.pending = pending
 	}
-	if len(lis.cfg.Networks) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
+	if len(lis.networks()) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
 		l.closeSession(s, closeDenied)
 	} else if lostUpstream || s.subscribesOnReplica() && (s.upstream == nil || s.backend.view.Gaps > 0) { // a gap since the predecessor's probe
 		l.recoverAndDetach(s)

@@ -45,6 +45,8 @@ type listener struct {
 
 	seenLibraries [len(lingeringLibraries)]atomic.Bool // which of them have connected
 
+	newerNetworks atomic.Pointer[config.Networks] // replaces cfg.Networks after a reload; see ApplyNetworks
+
 	inherited *os.File // socket from the old process or from Bind, until listen takes it; if nil, listen binds the address
 
 	socket        atomic.Pointer[sys.Listener] // the listening socket; nil while not accepting

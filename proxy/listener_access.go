@@ -19,7 +19,7 @@ import (
 )
 
 // A listener's networks and proxy_protocol decide who may connect, and which address counts as the
-// client's. Both are applied once for each connection.
+// client's. Both are applied once for each connection, and networks again after a reload.
 
 // proxyHeaderTimeout is how long a load balancer may take to finish its header. The specification
 // asks for at least 3 seconds, to cover a retransmission.
@@ -42,7 +42,7 @@ func (a *accessFailures) counts() (denied, badHeaders uint64) {
 
 // checkNetworks reports whether the listener admits a client. If not, it counts and logs it.
 func (lis *listener) checkNetworks(client netip.AddrPort) bool {
-	if lis.cfg.Admits(client.Addr()) {
+	if networks := lis.networks(); len(networks) == 0 || networks.Contains(client.Addr()) {
 		return true
 	}
 	a := &lis.access

@@ -146,6 +146,8 @@ type server struct {
 	adopting    atomic.Bool // the predecessor may have more clients to hand over
 	adoptionMu  sync.Mutex  // locked while clients from the predecessor are accepted but not committed
 
+	networksFile atomic.Pointer[os.File] // see networks.go; nil before the first reload
+
 	takenOver     context.Context // done once no predecessor can roll back the takeover
 	markTakenOver context.CancelFunc
 }

@@ -246,6 +246,9 @@ func (s *successor) sendState(srv *server, masters map[string]masterState) error
 		sockets[healthSocketPrefix+srv.cfg.Health.Address] = f
 	}
 	var err error
+	if f := srv.ensureNetworksFile(); f != nil {
+		err = s.conn.Send(handover.Frame{Kind: msgSocket, Payload: []byte(networksFileName), Files: []int{rawFD(f)}})
+	}
 	for address, f := range sockets {
 		if err == nil {
 			err = s.conn.Send(handover.Frame{Kind: msgSocket, Payload: []byte(address), Files: []int{rawFD(f)}})
@@ -353,6 +356,7 @@ func (lc *lifecycle) handOverClients(ctx context.Context, s *successor, handedOv
 			cancelPass()
 		}
 		lc.proxy.CloseClientsAt(lc.missingVIPs())
+		lc.proxy.ApplyNetworks(readNetworks(lc.networksFile.Load()))
 		remaining := lc.proxy.Stats()
 		if !reported {
 			reported = true

@@ -114,6 +114,8 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 	prev, p, healthKey := srv.predecessor, srv.proxy, healthSocketPrefix+srv.cfg.Health.Address
 	srv.health.Inherit(prev.sockets[healthKey])
 	delete(prev.sockets, healthKey)
+	srv.networksFile.Store(prev.sockets[networksFileName])
+	delete(prev.sockets, networksFileName)
 	p.Inherit(prev.sockets)
 	p.InheritServerInfos(prev.serverInfos)
 	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
@@ -172,6 +174,7 @@ func (srv *server) adoptClients(ctx, vipCtx context.Context) {
 		case msgCommit:
 			incoming.finish(true)
 			if len(f.Payload) > 0 {
+				srv.publishNetworks()
 				srv.markTakenOver()
 			}
 			continue
