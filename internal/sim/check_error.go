@@ -56,6 +56,9 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 			return violation
 		case says("before replicas confirmed"):
 			return w.judgeUnconfirmed(cmd)
+		case says("fail_fast_after"):
+			w.count("commands that failed fast")
+			return correct.when(c.mayFailFast(cmd.issuedAt) || cmd.followsRefused())
 		case says("hold.max_bytes"):
 			return correct.when(cmd.exceedsHoldBytes() || cmd.followsRefused()).
 				or(knownAs("refused-login-delays-other-clients").when(c.othersLoginRefused() && c.written-c.writtenWhenIdle > int(c.process.cfg.Hold.MaxBytes)))
@@ -142,7 +145,7 @@ func (cmd *command) mayHaveExpired() bool {
 		first = first.previous
 	}
 	deadline := first.issuedAt + c.maxWait() - c.w.network.LateBy
-	return c.w.net.Now() >= deadline && c.mayBeHeld(deadline-sampleInterval)
+	return c.w.net.Now() >= deadline && c.mayBeHeld(deadline-sampleInterval) || c.mayFailFast(cmd.issuedAt)
 }
 
 // followsRefused reports whether holdfast has refused an earlier part of cmd's pipeline or transaction.
@@ -221,7 +224,7 @@ func (w *world) judgeUnconfirmed(cmd *command) (v verdict) {
 			return changed
 		})
 		unconfirmable := c.lackedMaster(a.at) || a.by.sim.StalledUntil() >= a.at || c.lackedReplicas(cmd.neededReplicas(), a.at-probeTime, confirmableLag(timeout))
-		v = v.or(correct.when(replaced || w.net.Now()+w.network.LateBy >= a.at+timeout && unconfirmable))
+		v = v.or(correct.when(replaced || c.mayFailFast(a.at) || w.net.Now()+w.network.LateBy >= a.at+timeout && unconfirmable))
 	}
 	return v
 }

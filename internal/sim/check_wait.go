@@ -46,6 +46,7 @@ type waitTimes struct {
 // waits and errors, however short.
 func (w *world) checkServing(h *holdfast) {
 	for _, p := range h.processes {
+		w.measureOutage(p)
 		if len(h.clients) > 0 && !p.serving && !p.killed && !w.shuttingDown && p.ctx.Err() == nil && w.net.Now()-p.changedAt > sampleInterval && !w.mayLackMaster(p) {
 			w.violate("needless-hold", "%s does not serve: %s", p.name, p.view().Reason)
 		}
@@ -54,6 +55,7 @@ func (w *world) checkServing(h *holdfast) {
 
 // measureWait attributes the last sampleInterval of the client's unanswered commands.
 func (w *world) measureWait(c *client) {
+	w.checkFailFast(c)
 	if c.complete == 0 || c.paused || c.closed || c.closeReason != "" || c.stuck || w.shuttingDown {
 		return
 	}

@@ -37,6 +37,8 @@ type client struct {
 	closedAt   time.Duration
 
 	clientRecord
+
+	failedFastAt time.Duration // when its listener may last have been failing fast
 }
 
 // clientRecord is what the checks remember about a client.

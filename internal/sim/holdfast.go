@@ -57,6 +57,7 @@ type process struct {
 
 	views     []*sentinel.View // all that it has published
 	startedAt time.Duration
+	outage    outageTimes
 	serving   bool
 	changedAt time.Duration // when the View last changed
 

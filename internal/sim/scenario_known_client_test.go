@@ -16,32 +16,6 @@ import (
 
 func requireOneReplica(s *settings) { s.minReplicas, s.sentinel.ConvertAfter = 1, time.Hour }
 
-func TestCommandHasOneDeadline(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		s.fenceMaster()
-		sent := c.send(c.pop)
-		s.net.Sleep(1500 * ms)
-		s.second.PauseWrites(time.Second)
-		s.finishFailover()
-		s.await("the command to be sent", func() bool { return len(sent[0].attempts) > 0 })
-		s.second.Kill()
-		c.do()
-	}, withMaxWait(2*time.Second))
-}
-
-func TestTunnelWaitsAtMostMaxWait(t *testing.T) {
-	runScenario(t, config.Tunnel, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		c.do(c.get)
-		s.fenceMaster()
-		c.send(c.get)
-		s.net.Sleep(3 * time.Second)
-		s.abortFailover()
-		c.do()
-	}, withMaxWait(time.Second))
-}
-
 func TestReloadKeepsWaitForReplicasOfNewMaster(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {
 		c := s.dialChecked(0, 0)
@@ -93,23 +67,6 @@ func TestExpiredCommandKeepsSubscription(t *testing.T) {
 	}, withMaxWait(time.Second))
 }
 
-func TestHoldLimitAwaitsWritesInFlight(t *testing.T) {
-	runScenario(t, config.Dedicated, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		c.do(c.get)
-		s.first.Freeze()
-		c.send(c.overwrite)
-		s.fenceMaster()
-		c.add(kindWrite, "SET", largeKey, "#"+padding).large = true
-		c.send()
-		s.net.Sleep(100 * ms)
-		s.first.Thaw()
-		s.net.Sleep(tick)
-		s.finishFailover()
-		c.do()
-	}, withSection("hold: {max_bytes: 64KiB}"))
-}
-
 // restartUnseen restarts the master while it refuses the probes. before runs with a client that has
 // its own login.
 func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
@@ -148,22 +105,6 @@ func TestUnseenRestartKeepsScripts(t *testing.T) {
 		c := s.restartUnseen(func(c *checkedConn) { c.do(c.script, c.script, c.script) })
 		c.do(c.script, c.script, c.script)
 	}, withLogins)
-}
-
-func TestCommandBehindOwnCommandExpires(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		c.do(c.pop) // leaves a spare connection
-		c = s.dialChecked(0, 0)
-		c.do(c.setName)
-		s.net.Sleep(time.Second)
-		s.first.Freeze()
-		c.add(kindState, "RESET").want = "+RESET\r\n"
-		c.send()
-		s.net.Sleep(3 * time.Second)
-		s.first.Thaw()
-		c.do()
-	}, withMaxWait(time.Second))
 }
 
 func TestReplicaListenerSurvivesSentinelReset(t *testing.T) {

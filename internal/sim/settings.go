@@ -88,6 +88,7 @@ func chooseSettings(seed uint64) settings {
 	s.focus = f.name
 	f.apply(&s, r)
 	s.chooseFailurePolicies(r)
+	s.chooseFailFast(seed)
 	s.hiddenReplica = s.nodes > 2 && (r.OneIn(8) || s.switchovers && r.OneIn(3))
 	if r.OneIn(8) {
 		s.addSecondMaster(r)

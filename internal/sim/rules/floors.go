@@ -96,6 +96,7 @@ var Floors = []Floor{
 	{"gaps on replicas", 20, ""},
 
 	// Errors, waits and closes.
+	{"commands that failed fast", 1000, ""},
 	{"fault pause and fail over", 20, ""},
 	{"fault kill Sentinels and some replicas", 20, ""},
 	{"long waits judged by their own history", 90, "long waits"},

@@ -1,0 +1,139 @@
+//go:build sim
+
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"holdfast/config"
+)
+
+const (
+	failFastAfter = 2 * time.Second
+	textFailFast  = `-MASTERDOWN no master for "` + masterName + `" for over 2s (fail_fast_after)`
+)
+
+var withFailFast = withListener("fail_fast_after: 2s")
+
+// expectElapsed checks the time since start.
+func (s *scenario) expectElapsed(start, least, most time.Duration) {
+	s.t.Helper()
+	elapsed := s.net.Now() - start
+	s.require(least <= elapsed && elapsed <= most, "%v have passed, want %v to %v", elapsed, least, most)
+}
+
+// expectFailingFast checks that old and new clients get errors without waiting for a tick.
+func (s *scenario) expectFailingFast(c *scriptedConn) {
+	s.t.Helper()
+	start := s.net.Now()
+	for _, command := range []string{"GET k", "SET k late", "PING", "BLPOP q 0"} {
+		c.doExpect(command, textFailFast)
+	}
+	for _, command := range []string{"GET k", "AUTH secret", "HELLO 3", "SELECT 1"} {
+		s.dial().doExpect(command, textFailFast)
+	}
+	s.expectElapsed(start, 0, tick/2)
+	s.require(s.stats().Listeners[0].FailingFast, "the status does not show it")
+}
+
+func TestFailFastWithoutMaster(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SET k 1", "+OK")
+		s.fenceMaster()
+		start := s.net.Now() - roundTrips
+		s.net.Sleep(time.Second)
+		c.doExpect("SET k held", textFailFast)
+		s.expectElapsed(start, failFastAfter-tick, failFastAfter+2*tick)
+		s.expectFailingFast(c)
+		s.finishFailover()
+		c.doExpect("GET k", "$1\r\n1")
+		s.require(!s.stats().Listeners[0].FailingFast, "the status still shows it")
+	}, withFailFast)
+}
+
+func TestFailFastWithFrozenMaster(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		reader, writer, patient := s.dial(), s.dial(), s.dialListener(1)
+		for _, c := range []*scriptedConn{reader, writer, patient} {
+			c.doExpect("SET k 1", "+OK")
+		}
+		s.first.Freeze()
+		start := s.net.Now()
+		reader.send("GET k")
+		writer.send("SET sent 1")
+		patient.send("SET other 1")
+		reader.expect(textFailFast)
+		s.expectElapsed(start, failFastAfter-tick, failFastAfter+250*ms)
+		writer.expect("-UNCERTAIN")
+		s.expectFailingFast(reader)
+		s.first.Thaw()
+		patient.expect("+OK")
+		s.net.Sleep(2 * tick)
+		reader.doExpect("GET k", "$1\r\n1")
+	}, withFailFast, func(s *settings) { s.listeners = append(s.listeners, "mode: shared") })
+}
+
+func TestShortGapsDoNotFailFast(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		for range 3 {
+			s.first.Freeze()
+			c.send("SET k 1")
+			c.expectNoReply(failFastAfter - 100*ms)
+			s.first.Thaw()
+			c.expect("+OK")
+			s.net.Sleep(2 * tick)
+		}
+		s.fenceMaster()
+		c.send("SET k 2")
+		c.expectNoReply(time.Second)
+		s.finishFailover()
+		c.expect("+OK")
+		c.doExpect("BLPOP q 5", "*-1")
+	}, withFailFast)
+}
+
+func TestFailFastKeepsSubscriber(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SUBSCRIBE news", "*3")
+		s.first.Freeze()
+		c.doExpect("PING", textFailFast)
+		c.doExpect("PING", textFailFast)
+		s.first.Thaw()
+		s.net.Sleep(2 * tick)
+		s.dial().doExpect("PUBLISH news 1", ":1")
+		c.expect("*3\r\n$7\r\nmessage")
+		c.doExpect("PING", "*2")
+	}, withFailFast)
+}
+
+func TestFailFastKeepsReadsFromReplicas(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SET k 1", "+OK")
+		s.net.Sleep(tick)
+		c.doExpect("GET k", "$1")
+		s.first.Freeze()
+		c.doExpect("SET k 2", "-UNCERTAIN")
+		c.doExpect("GET k", "$1\r\n1")
+		s.killMaster()
+		c.doExpect("SET k 3", textFailFast)
+		c.doExpect("GET k", "$1\r\n1")
+	}, withFailFast, withListener("reads: replicas, consistency: eventual"))
+}
+
+func TestFailFastClosesWaitingTunnels(t *testing.T) {
+	runScenario(t, config.Tunnel, func(s *scenario) {
+		idle, waiting := s.dial(), s.dial()
+		idle.doExpect("PING", "+PONG")
+		s.first.Freeze()
+		waiting.send("PING")
+		waiting.expectClosed()
+		s.first.Thaw()
+		s.net.Sleep(2 * tick)
+		idle.doExpect("PING", "+PONG")
+	}, withFailFast)
+}
