@@ -229,6 +229,7 @@ func (out metricSink) commands(m proxy.MasterStats) {
 	out.counter("commands_cut_total", "Commands whose client was disconnected before the reply.", m.Cut, labels...)
 	out.gauge("commands_in_flight", "Commands accepted but not yet answered.", float64(m.InFlight), labels...)
 	out.counter("commands_resent_total", "Commands sent again because they had not been executed or were read-only.", m.Resent, labels...)
+	out.counter("master_checks_total", "Commands that holdfast sent before a write, to find out whether a silent master answers.", m.MasterChecks, labels...)
 	out.counter("received_bytes_total", "Bytes read from clients.", m.BytesIn, labels...)
 	out.counter("sent_bytes_total", "Bytes written to clients.", m.BytesOut, labels...)
 	out.gauge("clients_waiting", "Clients waiting for a connection to the master.", float64(m.Waiting), labels...)

@@ -261,6 +261,7 @@ func (l *loop) addMasterUpstream(req dialRequest, c *connect.Conn) *upstream {
 		return nil
 	}
 	backend.dials, backend.lastDialError, backend.lastReplyAt = backoff{}, "", l.now
+	l.onHeardFromMaster(backend)
 	backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
 	return u
 }

@@ -37,6 +37,7 @@ type backend struct {
 	revokedLogins      map[poolKey]*revokedLogin // logins that the node no longer accepts
 	lastReplyAt        instant                   // when the node last replied on any shared upstream
 	silenceReportedFor instant                   // the value of lastReplyAt when the node was last reported as silent
+	silence            silence
 
 	ackTrackers []*ackTracker // one for each listener that waits for replicas or sets max_unreplicated
 

@@ -105,6 +105,7 @@ type master struct {
 
 	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
 
+	askedAt           atomic.Int64 // see silence.anyAskedAt
 	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
 
 	successorLacksTable atomic.Bool                  // see lateTables

@@ -16,8 +16,13 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 	if s.listener.readsReplicas && !s.beginsWithOutageHandshake(buf) && (!s.listener.confirmsReads || l.admit(s, needsAck) == admitNow) && l.routeToReplica(s, buf) {
 		return
 	}
+	accepted := s.stats.commands
+	s.retryDeferredWrite()
 	if rest := l.acceptCommands(s, buf, at); len(rest) > 0 && s.phase != phaseClosed {
 		s.in.buf = l.buffers.appendTo(s.in.buf, rest)
+	}
+	if s.stats.commands != accepted && s.isWriteReleased() {
+		s.in.deferredIn = 0
 	}
 	if s.in.scanned == 0 && s.in.partial == partialBuffered {
 		l.releaseScanner(s)
@@ -73,13 +78,13 @@ func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 	}
 	var r *command.Route
 	var lastName []byte
-	count := 0
+	count, defersWrites := 0, l.defersWrites(s)
 	for size < len(buf) && (s.pending == nil || s.pending.Len() < maxSharedInFlight) {
 		n, name := resp.WholeRequest(buf[size:])
 		if len(name) == 0 || string(name) != string(lastName) {
 			r, lastName = table.FastPathRoute(name), name
 		}
-		if r == nil || (r.Worded || s.listener.guardsWrites) && l.admit(s, s.listener.needsOf(r)) != admitNow {
+		if r == nil || defersWrites && mayWrite(r) || (r.Worded || s.listener.guardsWrites) && l.admit(s, s.listener.needsOf(r)) != admitNow {
 			break
 		}
 		l.ensurePending(s).PushPlain(n, r.ID)
@@ -178,7 +183,8 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 	}
 	admitted := l.admitCommand(s, &r)
 	switch {
-	case s.in.stalled || admitted == admitLater || (stateful || r.Blocks) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable():
+	case s.in.stalled || admitted == admitLater || (stateful || r.Blocks) && s.stallIfPending() || s.phase != phaseAttached || !s.upstream.usable(),
+		admitted == admitNow && l.deferIfSilent(s, &r):
 		s.in.partial = partialDeferred
 		l.bufferPartial(s, partial)
 	case stateful && r.Kind != command.Client && r.Kind != command.Watch:
@@ -255,7 +261,7 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		return false
 	case r.Kills && s.usesSharedPool() && sessionKey(s).db != 0:
 		return l.handleScriptKill(s, frame)
-	case !l.ensureUpstream(s, r, frame):
+	case !l.ensureUpstream(s, r, frame), l.deferIfSilent(s, &r):
 		return false
 	case r.Lasts && s.pending.HasOnlyInternal() && s.stallIfPending():
 		return false // SCRIPT DEBUG must be the only command in flight, and internal commands count too

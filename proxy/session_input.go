@@ -16,6 +16,7 @@ type clientInput struct {
 	scanned         int           // how much of buf the scanner has consumed
 	scanner         *resp.Request // finds the end of the current request; nil between requests
 	partial         partialMode   // how the rest of an incomplete command is handled
+	deferredIn      uint8         // the silence.period in which the next command began to wait for a silent master, or 0
 	abort           pipelineAbort
 	retainedBytes   int    // its share of loop.retainedBytes
 	lastBlockingSeq uint64 // sequence number of the last command that may block, or 0; see mayBeBlocked

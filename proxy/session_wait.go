@@ -17,7 +17,7 @@ const (
 	waitSwitchover                   // a switchover, before which no transaction with WATCH may begin
 
 	waitMaster     // a serving View
-	waitUpstream   // a connection: a dial, a backoff, an auth probe, a lease or its turn in a pool
+	waitUpstream   // a connection: a dial, a backoff, an auth probe, a lease, its turn in a pool, or any reply of a silent master
 	waitRetry      // the delay before refused commands are resent
 	waitReplicas   // the replicas of the master; see ack_admission.go
 	waitCloseCause // the tracker, which finds out why the node closed its upstream
@@ -60,6 +60,11 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 		return waitMaster, l.now
 	case s.in.stalled || p.HasRetries():
 		return waitReplies, 0
+	case s.awaitsSilentMaster(l.now):
+		if p == nil || p.HasOnlyInternal() {
+			return waitUpstream, l.now
+		}
+		return waitReplies, l.now
 	case len(s.out.buf) > l.proxy.maxClientOutput():
 		return waitClient, 0
 	case s.isQuiescing(l.now):

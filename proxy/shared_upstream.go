@@ -159,7 +159,7 @@ func (l *loop) accountWritten(u *upstream, n int) {
 			written := min(n, len(s.pending.Unsent()))
 			sh.replyOrder.add(s, s.pending.MarkSentShared(written))
 			n -= written
-			l.markSent(s)
+			l.onSentToMaster(s)
 			l.limitLog(s)
 			if len(s.pending.Unsent()) > 0 {
 				break

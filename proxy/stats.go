@@ -21,6 +21,7 @@ const (
 	statAnswered
 	statCommandsCut
 	statResent
+	statMasterChecks
 	statBytesIn
 	statBytesOut
 	statUpstreamsOpened
@@ -233,7 +234,8 @@ type Counters struct {
 	TakenOver  uint64 `json:"commands_taken_over"`  // commands accepted by the previous process and handed over to this one
 	HandedOver uint64 `json:"commands_handed_over"` // commands handed over to the next process, which answers them
 
-	Resent uint64 `json:"commands_resent"`
+	Resent       uint64 `json:"commands_resent"`
+	MasterChecks uint64 `json:"master_checks"` // commands that holdfast sent to find out whether a silent master answers
 
 	BytesIn         uint64            `json:"bytes_in"`
 	BytesOut        uint64            `json:"bytes_out"`
@@ -331,6 +333,7 @@ func (c *Counters) addFrom(from *backendCounters) {
 	c.Accepted += from.get(statAccepted)
 	c.TakenOver += from.get(statTakenOver)
 	c.Resent += from.get(statResent)
+	c.MasterChecks += from.get(statMasterChecks)
 	c.BytesIn += from.get(statBytesIn)
 	c.BytesOut += from.get(statBytesOut)
 	c.Held.Merge(from.holdDurations.Counts())

@@ -107,6 +107,10 @@ func (l *loop) stopStopwatch(s *session) {
 	s.backend.latency.total.Add(took)
 	s.backend.commands.latencyOf(s.timedCommand).Add(took)
 	if sw.sentAt != 0 {
-		s.backend.latency.node.Add(time.Duration(now-sw.sentAt) * time.Microsecond)
+		atNode := time.Duration(now-sw.sentAt) * time.Microsecond
+		s.backend.latency.node.Add(atNode)
+		if s.batch == nil {
+			s.backend.silence.recordRoundTrip(atNode)
+		}
 	}
 }

@@ -58,6 +58,7 @@ func (l *loop) readUpstream(u *upstream) {
 			u.in = l.buffers.put(u.in) // it rarely needs the buffer again
 		}
 		if u.isExclusive() || u.isShared() {
+			l.onHeardFromMaster(u.backend)
 			v := u.backend.freshView()
 			u.staleMaster = v != u.view && v.MayHaveReplaced(u.view, time.Now())
 		}

@@ -70,7 +70,7 @@ func (l *loop) flush(s *session) {
 			return
 		}
 		p.MarkSent(n)
-		l.markSent(s)
+		l.onSentToMaster(s)
 		l.watch(u)
 	}
 	s.applyLastEntries()

@@ -89,6 +89,7 @@ func chooseSettings(seed uint64) settings {
 	f.apply(&s, r)
 	s.chooseFailurePolicies(r)
 	s.chooseFailFast(seed)
+	s.chooseCheckPolicies(simnet.NewRand(seed, "check_master"))
 	s.hiddenReplica = s.nodes > 2 && (r.OneIn(8) || s.switchovers && r.OneIn(3))
 	if r.OneIn(8) {
 		s.addSecondMaster(r)
@@ -112,6 +113,15 @@ func (s *settings) chooseFailurePolicies(r *simnet.Rand) {
 	for i := range s.listeners {
 		if closes && !r.OneIn(4) {
 			s.listeners[i] += ", on_failure: close"
+		}
+	}
+}
+
+// chooseCheckPolicies gives some listeners check_master: idle.
+func (s *settings) chooseCheckPolicies(r *simnet.Rand) {
+	for i, keys := range s.listeners {
+		if r.OneIn(4) && !strings.Contains(keys, "mode: tunnel") && !strings.Contains(keys, "role: replica") {
+			s.listeners[i] += ", check_master: idle"
 		}
 	}
 }
