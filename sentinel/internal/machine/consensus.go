@@ -301,6 +301,7 @@ func (m *Machine) adoptConfig(addr string, epoch uint64, reason string) {
 		}
 	} else {
 		m.masterChangedAt = m.now
+		m.wantPoll = m.wantPoll || m.rivalLeader() != nil
 	}
 	maps.DeleteFunc(m.probes, func(probed string, _ Probe) bool { return probed != addr && !m.isCandidate(probed) })
 }

@@ -187,6 +187,9 @@ func (m *Machine) revertRiskReason() string {
 	if m.served || m.now.Sub(m.adoptedAt) >= propagationTimeout {
 		return ""
 	}
+	if s := m.rivalLeader(); s != nil {
+		return fmt.Sprintf("%s was promoting %s instead, and has not been polled since", s, s.report.candidate())
+	}
 	stale := m.staleSentinels
 	if !m.sawSelection {
 		stale = m.presumedStaleSentinels()
@@ -197,6 +200,19 @@ func (m *Machine) revertRiskReason() string {
 		}
 	}
 	return ""
+}
+
+// rivalLeader returns a responsive Sentinel that was promoting another replica when the master was
+// accepted, or nil. If it still is, its next report raises a fence, which makes the writes in flight
+// uncertain.
+func (m *Machine) rivalLeader() *sentinelState {
+	for _, r := range m.tallySentinels().Reachable {
+		s, promotesOther := m.sentinels[r.Via], isPromotionImminent(r.FailoverState) && r.candidate() != "" && r.candidate() != m.addr
+		if promotesOther && !r.StartedAt.After(m.masterChangedAt) && r.StartedAt.After(s.abortedAt) && s.overdueSince.IsZero() {
+			return s
+		}
+	}
+	return nil
 }
 
 // updateOvertaken records the earliest time at which another node may have been promoted, either by

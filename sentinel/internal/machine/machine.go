@@ -141,7 +141,9 @@ func (m *Machine) advanceClock(now time.Time) {
 const failoverPollInterval = 100 * time.Millisecond
 
 // isFailoverPending reports whether the outcome of a failover is still unknown.
-func (m *Machine) isFailoverPending() bool { return m.activeFence() != nil || m.leader.id != "" }
+func (m *Machine) isFailoverPending() bool {
+	return m.activeFence() != nil || m.leader.id != "" || !m.served && m.rivalLeader() != nil
+}
 
 // tick handles timeouts.
 func (m *Machine) tick() {
