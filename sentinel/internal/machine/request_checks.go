@@ -201,7 +201,7 @@ func (f Failure) checkOutdated(c ClusterState, replicas []Replica, asked Report)
 	for _, replica := range replicas {
 		p := c.Nodes[replica.Address]
 		listed, ok := asked.replica(replica.Address)
-		anyAhead = anyAhead || ok && listed.Refused == "" && !p.Loading && p.isAhead(f.Data, f.Restarted)
+		anyAhead = anyAhead || ok && listed.Refused == "" && !p.Loading && p.isAhead(f.Data, f.Restarted, f.restartedKeys)
 		if p.Status == StatusReplica {
 			level = level && p.ReplicaOffset == c.Nodes[replicas[0].Address].ReplicaOffset
 			refreshed = refreshed && (!ok || listed.Offset == p.ReplicaOffset || listed.infoAge > failoverInfoPeriod)

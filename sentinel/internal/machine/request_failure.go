@@ -32,14 +32,16 @@ type Failure struct {
 	Cause string     // for an operator
 	Data  dataSample // the master's data when it was last served; zero if that is unknown
 
-	Restarted   nodeinfo.History // with masterOutdated, the history of the new process
-	wasOutdated bool             // the master's last process had less data than a replica
+	Restarted nodeinfo.History // with masterOutdated, the history of the new process
+
+	restartedKeys int64 // and its number of keys
+	wasOutdated   bool  // the master's last process had less data than a replica
 }
 
 // IsUrgent reports whether the request must not wait for other nodes, because the probed replica has
 // data that it is about to discard.
 func (f Failure) IsUrgent(p Probe) bool {
-	return f.Kind == masterOutdated && !p.Loading && p.isAhead(f.Data, f.Restarted)
+	return f.Kind == masterOutdated && !p.Loading && p.isAhead(f.Data, f.Restarted, f.restartedKeys)
 }
 
 // minDemotedTime is how long the master must have been a replica to count as failed. A switchover
@@ -60,6 +62,7 @@ func (m *Machine) failure() Failure {
 		f.Kind, f.Cause = masterCrashed, fmt.Sprintf("the master %s refuses connections", m.addr)
 	case m.outdatedReason() != "":
 		f.Kind, f.Cause, f.Restarted = masterOutdated, m.outdatedReason(), m.lineage.Last.history()
+		f.restartedKeys = m.lineage.Last.Keys
 	case p.Status == StatusReplica && p.StartedAt.Sub(m.view.Since) >= minDemotedTime:
 		f.Kind, f.Cause = masterDemoted, "the master "+p.Reason
 	default:

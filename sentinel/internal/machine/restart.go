@@ -152,7 +152,7 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 			slices.ContainsFunc(p.Restart.Master.Links, func(l nodeinfo.Link) bool { return l.Name == r.Announced && l.State == "online" })
 		switch {
 		case !m.opts.RequestFailover:
-		case r.isAhead(l.Accepted, p.History):
+		case r.isAhead(l.Accepted, p.History, p.Keys):
 			ahead = append(ahead, r.Addr)
 		case r.Keys < 0 && n != nil && (len(n.Listings) > 0 || n.follows(m.addr)) && !n.isDown() && !online: // it is loading, or does not reply
 			ahead = append(ahead, r.Addr+" (which cannot be checked yet)")
@@ -175,7 +175,7 @@ func describeKeys(n int64) string {
 
 // isAhead reports whether the replica has data of the master's old process that the new one lacks.
 // The replica may have been promoted since, or may still have the data of the master before.
-func (p Probe) isAhead(old dataSample, restarted nodeinfo.History) bool {
+func (p Probe) isAhead(old dataSample, restarted nodeinfo.History, restartedKeys int64) bool {
 	if old.ID == "" || p.History.ID == "" || p.History.ID == restarted.ID || p.Keys < 0 {
 		return false
 	}
@@ -185,7 +185,9 @@ func (p Probe) isAhead(old dataSample, restarted nodeinfo.History) bool {
 	replicaEnd, hasOldData := p.History.CommonOffset(old.history())
 	masterEnd, loadedOldData := restarted.CommonOffset(old.history())
 	if !loadedOldData {
-		return hasOldData && p.Keys > 0
+		// A node that has left the stream before its first byte has only a snapshot too, of unknown age.
+		onlySnapshot := replicaEnd <= 0 && old.Offset > 0
+		return hasOldData && p.Keys > 0 && !(onlySnapshot && p.Keys <= restartedKeys)
 	}
 	return hasOldData && min(replicaEnd, p.Offset) > masterEnd
 }

@@ -177,3 +177,17 @@ func TestSnapshotIsComparedWithReplicaOfUnseenProcess(t *testing.T) {
 		}
 	}
 }
+
+// An earlier master and the current one have both restarted from snapshots.
+func TestSnapshotOfUnknownAgeIsAheadOnlyWithMoreKeys(t *testing.T) {
+	old := dataSample{ID: "old", PrevID: "first", PrevOffset: 500, Offset: 1000}
+	for _, c := range []struct {
+		offset, masterKeys int64
+		want               bool
+	}{{0, 24, false}, {0, 23, true}, {0, -1, true}, {100, 24, true}} {
+		p := Probe{Info: nodeinfo.Info{History: nodeinfo.History{ID: "other", PrevID: "first", PrevOffset: c.offset}, Offset: c.offset, Keys: 24}}
+		if got := p.isAhead(old, nodeinfo.History{ID: "new"}, c.masterKeys); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
