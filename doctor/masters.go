@@ -84,7 +84,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 	case m.LoginRefused:
 		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
 	case !v.Proven:
-		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels because it could not verify the node's role: %s", v.Name, m.LastProbe)
+		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels and cannot check for a network partition, because it could not verify the node's role: %s", v.Name, m.LastProbe)
 	}
 	if !m.Unserved.IsZero() && s.Now.Sub(m.Unserved) > m.DownAfter+maxFailoverDuration {
 		s.suggestFailover(l.add("master-stuck", v.Name, "", "master %s has been unavailable for longer than a failover takes, and may not recover automatically (%s)", v.Name, reason), m)

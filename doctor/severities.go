@@ -27,6 +27,7 @@ var severities = map[ID]Severity{
 	// Masters and their replicas.
 	"master-unserved":      Critical,
 	"master-unproven":      Info,
+	"master-unchecked":     Warning,
 	"login-refused":        Warning,
 	"promotion-impossible": Warning,
 	"promotion-forbidden":  Warning,

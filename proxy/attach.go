@@ -19,7 +19,7 @@ func (l *loop) tryAttach(s *session) {
 		l.flush(s) // the label must not wait for a command, which may be incomplete or absent
 		return
 	}
-	if backend.dials.isActive(l.now) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
+	if !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) || l.leaseIfRevoked(s) {
 		return
 	}
 	req := dialRequest{role: roleExclusive, session: s, backend: backend, view: backend.view, ctx: backend.ctx}
@@ -70,7 +70,7 @@ func (l *loop) pinOrDialShared(s *session) bool {
 		s.setPin(command.PinLogin)
 		return true
 	}
-	if !s.backend.dials.isActive(l.now) {
+	if s.mayDial(l.now) {
 		l.dialShared(s)
 	}
 	return false
@@ -262,6 +262,7 @@ func (l *loop) addMasterUpstream(req dialRequest, c *connect.Conn) *upstream {
 	}
 	backend.dials, backend.lastDialError, backend.lastReplyAt = backoff{}, "", l.now
 	l.onHeardFromMaster(backend)
+	delete(backend.refusedLogins, req.spec.Plan.Login)
 	backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
 	return u
 }

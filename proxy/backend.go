@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"holdfast/config"
 	"holdfast/sentinel"
 )
 
@@ -26,6 +27,9 @@ type backend struct {
 	commands         commandCounters    // statistics by command name
 	latency          latencyStats       // command latencies
 	publishedLatency atomic.Pointer[latencyStats]
+
+	refusedLogins map[config.Login]loginRefusal // of listeners, under this View
+	doubtSeq      uint64                        // Seq of the last superseded View in the state Doubt
 
 	sharedPools        map[poolKey]*sharedPool         // the shared upstreams
 	replicaPools       map[replicaPoolKey]*replicaPool // the connections to replicas

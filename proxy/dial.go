@@ -188,8 +188,13 @@ func (l *loop) onDialError(req dialRequest, err error) {
 		return
 	}
 	reason := node.StripAddrs(err).Error()
-	req.backend.lastDialError = reason
 	req.backend.master.setTrouble(l.log, req.view, reason, req.servesAnyClient() && !errors.Is(err, connect.ErrTransient))
+	if errors.As(err, new(connect.OwnLoginError)) && (req.spec.Plan.Login.Password != "" || req.spec.Plan.AllowCertLogin) {
+		req.backend.master.tracker.Doubt(req.view, reason) // the probe reads the password file again
+		req.backend.recordRefusal(req.spec.Plan.Login, reason, l.now)
+		return
+	}
+	req.backend.lastDialError = reason
 	if errors.Is(err, connect.ErrNodeFull) {
 		l.onNodeFull(req)
 		return

@@ -293,6 +293,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	}
 	l.updateRetainedBytes(s)
 	s.offerScriptLogin()
+	s.lendLogin()
 	if snap.Upstream != nil {
 		l.restoreUpstream(s, files[1], snap.Upstream, pending)
 	} else {

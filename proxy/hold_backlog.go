@@ -77,7 +77,7 @@ func (s *session) cannotBeServed() bool {
 	case !s.backend.view.Serving() || s.phase == phaseRetryWait || s.wait.reason == waitReplicas:
 		return true
 	case s.phase == phaseWaiting || s.phase == phaseDialing:
-		return s.backend.lastDialError != ""
+		return s.dialError() != ""
 	}
 	return s.upstream != nil && s.upstream.state == upstreamClosedByNode
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/borrowed"
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/command"
@@ -96,6 +97,7 @@ type master struct {
 	role       config.Role // the role that the node must have
 	server     connect.Server
 	restarts   *connect.RestartCheck // nil unless role is master
+	borrowed   *borrowed.Access      // see lendLogin
 	cursors    cursorTable
 	keys       *replication.KeyTable // nil unless a listener needs it for reads from replicas
 	redisLogin config.Login          // of that listener, or else the tracker's
@@ -157,8 +159,9 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		m := byName[tracker.Name()]
 		if m == nil {
 			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, redisLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
+			m.borrowed = group.Tracker(lc.Master).Borrowed()
 			if role == config.RoleMaster {
-				m.restarts = connect.NewRestartCheck(p.nodes, m.redisLogin, p.nodeTimeout, tracker, &m.server)
+				m.restarts = connect.NewRestartCheck(p.nodes, m.redisLogin, p.nodeTimeout, tracker, &m.server, m.borrowed)
 			}
 			m.unansweredSince = group.Tracker(lc.Master).UnansweredSince
 			byName[m.name] = m

@@ -342,6 +342,7 @@ func (u *upstream) applyLoginReply(k command.Kind, typ byte, frame []byte) {
 		return
 	}
 	s.ensureState().Accept(k, s.pending.CurrentCommand())
+	s.lendLogin()
 	switch {
 	case u.roleVerified && u.id != 0:
 	case !u.roleVerified && u.backend.master.role == config.RoleReplica:

@@ -56,6 +56,9 @@ func (m *master) replyReportsReplica(cmd, reply []byte) bool {
 // which may be an EXEC.
 func (u *upstream) replyContradictsRole(e *inflight.Entry, frame []byte) bool {
 	s, m := u.session, u.backend.master
+	if e.Kind == command.Hello && m.role == config.RoleReplica { // the client's login may be the first to see a promotion
+		return node.Reply(frame).Role() == "master"
+	}
 	if e.Kind != command.Exec {
 		return m.replyReportsReplica(s.pending.CurrentCommand(), frame)
 	}
@@ -78,7 +81,7 @@ func (l *loop) retryAfterRoleMismatch(u *upstream) {
 		s.ensureState().Accept(command.Hello, s.pending.CurrentCommand()) // with these credentials, the next handshake can check the role
 	}
 	u.setState(upstreamDraining)
-	u.backend.master.tracker.Doubt(u.view, "reports role:slave")
+	u.backend.master.tracker.Doubt(u.view, "reports another role")
 	u.backend.counters.add(statRoleDenied, 1)
 	s.wait.retry.refuse(l.now)
 	s.pending.MarkForRetry()

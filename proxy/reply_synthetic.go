@@ -67,7 +67,7 @@ func holdExpiredError(s *session, now instant) []byte {
 	if v := s.backend.view; v.Serving() && s.wait.reason == waitReplicas {
 		missing, reason = "master with enough replicas", s.describeAwaitedReplicas(now)
 	} else if v.Serving() {
-		missing, reason = "connection to the "+missing, cmp.Or(s.backend.lastDialError, v.Master+" did not accept a connection in time")
+		missing, reason = "connection to the "+missing, cmp.Or(s.dialError(), v.Master+" did not accept a connection in time")
 	}
 	waited := s.heldFor(now).Round(time.Millisecond)
 	return fmt.Appendf(nil, "-MASTERDOWN no %s for %q after waiting %s: %s; the command was not executed\r\n",

@@ -25,6 +25,10 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	backend.view, backend.dials, backend.lastDialError = v, backoff{}, ""
 	backend.priority = priority
 	clear(backend.revokedLogins)
+	clear(backend.refusedLogins)
+	if old.State == sentinel.Doubt {
+		backend.doubtSeq = old.Seq
+	}
 	backend.recordMaster(v, l.now)
 	backend.schedulePostponedCheck(l.now)
 	backend.applyViewToReplicas()
@@ -122,12 +126,28 @@ func (l *loop) handleStaleUpstream(s *session, u *upstream, v *sentinel.View) {
 // resumeIfSameMaster reopens the upstream under a new View if that View serves the same master,
 // and reports whether it did.
 func (u *upstream) resumeIfSameMaster(v *sentinel.View) bool {
-	if !v.Serving() || !sameMaster(v, u.view) || u.state > upstreamSuspended || u.kill >= killSent {
+	if !v.Serving() || u.state > upstreamSuspended || u.kill >= killSent || !u.reachesMasterOf(v) {
 		return false
 	}
 	u.view, u.fenced, u.closedBeforeResume = v, false, u.isExclusive() && sys.PeerClosed(u.fd)
 	u.setState(upstreamOpen)
 	return true
+}
+
+// reachesMasterOf is like sameMaster for the upstream's View and v. Where a View lacks a fact, the
+// connection itself is evidence: a restart closes it, and so does a Sentinel that changes the node's
+// role. A dead machine or a partition delays that close, but causes a doubt or a new epoch.
+func (u *upstream) reachesMasterOf(v *sentinel.View) bool {
+	switch old := u.view; {
+	case sameMaster(v, old):
+		return true
+	case v.Master != old.Master:
+		return false
+	case v.RunID == "" || old.RunID == "":
+		return v.Epoch == old.Epoch && old.Seq >= u.backend.doubtSeq && !sys.PeerClosed(u.fd)
+	default: // a handover does not tell the promotion; see viewOf
+		return old.Seq == 0 && v.RunID == old.RunID && !sys.PeerClosed(u.fd)
+	}
 }
 
 // sameMaster reports whether two Views are known to have the same master: one process, which has

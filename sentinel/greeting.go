@@ -23,7 +23,7 @@ func (t *Tracker) recordGreeting(p machine.Probe) {
 	switch {
 	case p.Status == machine.StatusMaster && node.Reply(p.Greeting).Role() == "master":
 		t.greeting.Store(&Greeting{p.Greeting, t.prober.login.Password == ""})
-	case p.Status == machine.StatusAuthRequired:
+	case p.Status == machine.StatusAuthRequired, p.LoginRefused:
 		t.greeting.Store(nil)
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/borrowed"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 	"holdfast/sentinel/internal/resolve"
@@ -81,9 +82,9 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		RequestFailover: f.OnCrash == config.OnCrashRequest, PollInterval: time.Duration(s.PollInterval), Timeout: time.Duration(s.Timeout),
 	}
 	for name, login := range masters {
-		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout}
-		probe := func(ctx context.Context, addr string) machine.Probe {
-			result := g.trackers[name].unanswered.probe(ctx, p, addr)
+		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout, borrowed: new(borrowed.Access)}
+		resolved := func(ctx context.Context, result machine.Probe) machine.Probe {
+			addr := result.Addr
 			result.MasterAddr = resolver.CachedAddr(result.Master)
 			lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next probe
 			defer cancel()
@@ -95,6 +96,9 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 			}
 			return result
 		}
+		probe := func(ctx context.Context, addr string) machine.Probe {
+			return resolved(ctx, p.borrowIfRefused(ctx, g.trackers[name].unanswered.probe(ctx, p, addr)))
+		}
 		demote := func(ctx context.Context, d machine.Demotion) machine.DemotionResult {
 			result := p.demote(ctx, d)
 			warnUnsaved(result, g.trackers[name].log)
@@ -102,6 +106,9 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		}
 		g.trackers[name] = newTracker(name, opts, probe, demote, g.pollNow, log)
 		g.trackers[name].prober = p
+		g.trackers[name].probeNode = func(ctx context.Context, addr string) machine.Probe {
+			return resolved(ctx, g.trackers[name].unanswered.probe(ctx, p, addr))
+		}
 		g.trackers[name].hasPendingEvents = g.hasPendingEvents
 		g.trackers[name].sentinelTLSError = g.sentinelTLSError
 		if opts.RequestFailover {

@@ -45,7 +45,7 @@ func (t *Tracker) runJob(ctx context.Context, j machine.Job) machine.Input {
 	case machine.DemoteOld:
 		return t.demote(ctx, j.Demotion)
 	case machine.ProbeNode:
-		p := machine.NodeProbe{Probe: t.probe(ctx, j.Addr)}
+		p := machine.NodeProbe{Probe: t.probeNode(ctx, j.Addr)}
 		if j.NeedsSettings && (p.Status == machine.StatusMaster || p.Status == machine.StatusReplica && !p.LinkDown) {
 			p.Settings = t.prober.querySettings(ctx, j.Addr)
 		}

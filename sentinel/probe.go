@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/borrowed"
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
@@ -22,7 +23,12 @@ type prober struct {
 	nodes   node.Servers
 	login   config.Login
 	timeout time.Duration
+
+	borrowed *borrowed.Access
 }
+
+// probeSections are the sections of INFO that a probe reads.
+var probeSections = []string{"server", "replication", "persistence", "keyspace"}
 
 // withConn connects to a node and calls do, all within the timeout.
 func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {
@@ -68,7 +74,7 @@ func (p prober) probe(ctx context.Context, addr string) machine.Probe {
 // queryRole connects to the node and fills in result.
 func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 	return p.withConn(ctx, result.Addr, func(c *node.Conn) error {
-		info, err := nodeinfo.Query(c, "server", "replication", "persistence", "keyspace")
+		info, err := nodeinfo.Query(c, probeSections...)
 		if err != nil && !node.Refused(err) {
 			return err
 		}

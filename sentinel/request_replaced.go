@@ -53,7 +53,7 @@ func (r *requester) pauseReplacedMasters(ctx context.Context) {
 				Msg("cannot pause the master that a requested failover replaces (needs Redis 6.2 and +client|pause); writes that bypass holdfast are lost until it is demoted")
 		}
 		logged = true
-		r.t.send(ctx, machine.NodeProbe{Probe: r.t.probe(ctx, addr)}) // the demotion waits for this
+		r.t.send(ctx, machine.NodeProbe{Probe: r.t.probeNode(ctx, addr)}) // the demotion waits for this
 		sleep(ctx, replacedPauseInterval, nil)
 	}
 }

@@ -9,8 +9,8 @@ import (
 )
 
 // queryAfterRestart queries the replicas and then the master. With this order, a replica that has
-// discarded its data by the time it replies is already counted in the master's sync_partial_err. It
-// takes at most twice the timeout.
+// discarded its data by the time it replies is already counted in the master's sync_partial_err. Each
+// query is bounded by the timeout.
 func (p prober) queryAfterRestart(ctx context.Context, master string, replicas []machine.Node) (s machine.RestartInfo) {
 	if len(replicas) == 0 {
 		return s
@@ -19,7 +19,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 	var wg sync.WaitGroup
 	for i := range s.Replicas {
 		wg.Go(func() {
-			r, _ := p.queryInfo(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
+			r := p.queryInfoOrBorrow(ctx, replicas[i].Address, "server", "keyspace", "persistence", "replication")
 			if r.Announced = replicas[i].Name(); r.Loading {
 				r.Keys = -1
 			}
@@ -27,8 +27,7 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 		})
 	}
 	wg.Wait()
-	after, _ := p.queryInfo(ctx, master, "stats", "replication")
-	s.Master = after.Info
+	s.Master = p.queryInfoOrBorrow(ctx, master, "stats", "replication").Info
 	return s
 }
 

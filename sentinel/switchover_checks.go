@@ -94,8 +94,8 @@ func (s *switchover) checkView() error {
 	switch v := s.t.View(); {
 	case !v.Serving():
 		return fmt.Errorf("the master is not available (state: %s): %s", v.State, v.Reason)
-	case !v.Proven:
-		return fmt.Errorf("cannot verify the role of %s with holdfast's own login (see redis.password): %s", v.Master, v.Reason)
+	case !v.Proven, s.t.snapshot.Load().LoginRefused:
+		return fmt.Errorf("cannot verify the role of %s with holdfast's own login (see redis.password): %s", v.Master, s.t.Reason())
 	case v.Master != s.oldView.Master:
 		return fmt.Errorf("another failover has made %s the master", v.Master)
 	case v != s.oldView:

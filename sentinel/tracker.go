@@ -23,6 +23,9 @@ type Tracker struct {
 	demote func(ctx context.Context, d machine.Demotion) machine.DemotionResult // returns within a bounded time
 	poll   func()                                                               // polls all Sentinels; does not block
 
+	// probeNode is probe without borrowing. The table of nodes must show where holdfast's own login works.
+	probeNode func(ctx context.Context, addr string) machine.Probe
+
 	hasPendingEvents func() bool   // reports whether a Sentinel has sent data that run has not processed
 	sentinelTLSError func() string // see Group.sentinelTLSError; may be nil
 	catchUpTimeouts  atomic.Uint64
@@ -61,7 +64,7 @@ type doubtReport struct {
 
 func newTracker(name string, opts machine.Options, probe func(context.Context, string) machine.Probe, demote func(context.Context, machine.Demotion) machine.DemotionResult, poll func(), log zerolog.Logger) *Tracker {
 	t := &Tracker{
-		name: name, opts: opts, probe: probe, demote: demote, poll: poll,
+		name: name, opts: opts, probe: probe, probeNode: probe, demote: demote, poll: poll,
 		log:           log.With().Str("master", name).Logger(),
 		machine:       machine.New(name, opts, time.Now()),
 		unanswered:    unansweredProbes{byAddr: map[string]probeStarts{}},

@@ -45,7 +45,7 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return correct.when(c.tunnel() && (expired || anyPending((*command).mayHaveExpired) || c.left || c.hadUpstream(since, func(u *upstream) bool {
 			return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) || c.process.mayBeInMinority(u.node, w.net.Now())
 		}) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
-			or(knownAs("missing-run-id-drops-connections").when(c.tunnel() && c.hadUpstream(since, c.leftWithoutRunID)))
+			or(exemptAs("node-refuses-info").when(c.tunnel() && c.hadUpstream(since, c.leftUnidentified)))
 	case "half_reply":
 		return exemptAs("half-reply").when(anyPending(func(cmd *command) bool {
 			return cmd.hasLargeData() && (w.judgeUnconfirmed(cmd) != violation || c.metFullNode(since) || slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
@@ -118,8 +118,8 @@ func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 		return (u.BrokeAt() > 0 || w.leftReplacedNode(c, u)) && !c.sawPromotionOf(u)
 	}):
 		return correct
-	case lost(c.leftWithoutRunID):
-		return knownAs("missing-run-id-drops-connections")
+	case lost(c.leftUnidentified):
+		return exemptAs("node-refuses-info")
 	}
 	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool {
 		return u.refused && (u.user == c || u.user == nil) || c.expiredAt >= u.ClosedAt()

@@ -60,8 +60,7 @@ func (w *world) judgeError(cmd *command, code, frame string) verdict {
 			w.count("commands that failed fast")
 			return correct.when(c.mayFailFast(cmd.issuedAt) || cmd.followsRefused())
 		case says("hold.max_bytes"):
-			return correct.when(cmd.exceedsHoldBytes() || cmd.followsRefused()).
-				or(knownAs("refused-login-delays-other-clients").when(c.othersLoginRefused() && c.written-c.writtenWhenIdle > int(c.process.cfg.Hold.MaxBytes)))
+			return correct.when(cmd.exceedsHoldBytes() || cmd.followsRefused())
 		case says("too large to be resent"):
 			return w.judgeTooLarge(cmd)
 		}
@@ -134,8 +133,7 @@ func (p *process) changedMasterAt(at time.Duration) time.Duration {
 
 // judgeExpiry judges the claim that cmd has waited too long.
 func (w *world) judgeExpiry(cmd *command) verdict {
-	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired()).
-		or(knownAs("refused-login-delays-other-clients").when(cmd.waits.otherLogin > 0))
+	return correct.when(cmd.followsRefused() || cmd.mayHaveExpired())
 }
 
 func (cmd *command) mayHaveExpired() bool {
@@ -184,7 +182,7 @@ func (c *client) exceedsReplayBytes() bool {
 func (w *world) judgeTooLarge(cmd *command) verdict {
 	refused := slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.refusal != "" })
 	return exemptAs("too-large-to-resend").when(cmd.notKept() && (refused || cmd.client.mayBeHeld(cmd.issuedAt))).
-		or(knownAs("missing-run-id-drops-connections").when(cmd.notKept() && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return cmd.client.leftWithoutRunID(a.upstream) })))
+		or(exemptAs("node-refuses-info").when(cmd.notKept() && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return cmd.client.leftUnidentified(a.upstream) })))
 }
 
 func (w *world) judgeExecAbort(cmd *command) (v verdict) {
@@ -214,7 +212,7 @@ func (w *world) judgeUnconfirmed(cmd *command) (v verdict) {
 		if cmd.writes() && !a.node.wasReplica(a.at-noticeTime-c.maxWait()) && !c.holdfast.couldNotUse(a.node, a.at-noticeTime) && !slices.ContainsFunc(w.nodes, func(n *node) bool {
 			return n.was(a.at-noticeTime, func(c condition) bool { return c.source == a.node || !c.silent && n.LinkUp() && !n.Responsive() })
 		}) {
-			v = v.or(knownAs("refused-probe-checks-nothing").when(c.loginRefused(a.at - noticeTime)))
+			v = v.or(exemptAs("node-refuses-info").when(c.hadNoLogin(a.at - noticeTime)))
 			continue
 		}
 		var last *sentinel.View

@@ -171,8 +171,8 @@ func (w *world) judgeGap(g gap) {
 		w.knownFault("refused-command-interrupts-subscription", "subscription", "%v while its refused command waited", g)
 	case w.failedOverBetween(g.before, g.after):
 		w.judgeGapInFailover(g)
-	case g.before.socket.BrokeAt() == 0 && g.c.leftWithoutRunID(g.c.holdfast.bySocket[g.before.socket]):
-		w.knownFault("missing-run-id-drops-connections", "subscription", "%v, because holdfast has replaced its connection", g)
+	case g.before.socket.BrokeAt() == 0 && g.c.leftUnidentified(g.c.holdfast.bySocket[g.before.socket]):
+		w.report(g.c.judgeUnidentified(g.c.holdfast.bySocket[g.before.socket]), "subscription", "%v, because holdfast has replaced its connection", g)
 	case w.brokeSoonAfterNewMaster(g):
 		w.knownFault("subscriber-kept-after-kill", "subscription", "%v after losing its connection to a new master", g)
 	default:

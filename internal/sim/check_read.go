@@ -203,8 +203,8 @@ func (w *world) checkScan(c *client, reply respclient.Reply) bool {
 	if s.cursor = cursor; cursor == 0 {
 		w.count("scans")
 		if len(s.found) != scanKeys {
-			unseenRestart := c.loginRefused(s.startedAt) && w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil
-			w.report(exemptAs("master-lacks-data").when(s.keysLost).or(knownAs("refused-probe-checks-nothing").when(unseenRestart)), "scan", "%s's scan has returned %d of %d keys", c.name, len(s.found), scanKeys)
+			unseenRestart := c.hadNoLogin(s.startedAt) && w.findNode(func(n *node) bool { return n.StartedAt() > s.startedAt }) != nil
+			w.report(exemptAs("master-lacks-data").when(s.keysLost).or(exemptAs("node-refuses-info").when(unseenRestart)), "scan", "%s's scan has returned %d of %d keys", c.name, len(s.found), scanKeys)
 		}
 		s.found = nil
 	}

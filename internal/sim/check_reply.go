@@ -23,6 +23,7 @@ func (w *world) checkReply(cmd *command, frame string) {
 		w.violate("reply", "%v gets %s", cmd, shorten(frame, 80))
 	default:
 		cmd.outcome = succeeded
+		cmd.client.recordLogin(cmd)
 	}
 	if cmd.kind == kindDiscard || cmd.kind == kindExec && cmd.outcome == notExecuted {
 		for _, member := range cmd.tx.members {
@@ -108,8 +109,7 @@ func (w *world) checkOtherReply(cmd *command, frame string) bool {
 	case "HELLO":
 		role := slices.IndexFunc(reply.Elems, func(e respclient.Reply) bool { return e.Text == "role" })
 		if role >= 0 && !c.tunnel() && (reply.Elems[role+1].Text == "master") == c.replicaOnly() {
-			unchecked := c.replicaOnly() && slices.Contains(cmd.args, "AUTH") && c.loginRefused(cmd.issuedAt)
-			w.report(knownAs("refused-probe-checks-nothing").when(unchecked), "reply", "%v reports the role %s", cmd, reply.Elems[role+1].Text)
+			w.violate("reply", "%v reports the role %s", cmd, reply.Elems[role+1].Text)
 		}
 		return role >= 0 && (reply.Kind == '%') == (cmd.state.proto == 3)
 	default: // SUBSCRIBE or UNSUBSCRIBE

@@ -163,7 +163,7 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	if r == nil || !to.received(r.History()[len(to.History())]) { // its further writes may be those of an earlier master
 		return
 	}
-	unrecognizable := !r.hasStreamOfKilled(to) || !p.loginRefused() && !p.couldProbe(r, to.killedAt)
+	unrecognizable := !r.hasStreamOfKilled(to) || !p.couldReach(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable))
 	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }

@@ -39,7 +39,7 @@ func (w *world) checkSend(p *process, cmd *command, to *node) {
 	case !v.Serving() || v.Master != to.Addr():
 		w.violate("routing", "%v is sent to %s while the View is %v %s", cmd, to.Host.Name, v.State, v.Master)
 	case w.minority.master == to && now-w.minority.since > minorityLimit && cmd.writes():
-		w.report(p.judgeRefusedProbes(to, now-minorityLimit), "minority", "%v is sent to %s after %v on the minority side", cmd, to.Host.Name, now-w.minority.since)
+		w.report(p.judgeRefusedProbes(to, now-minorityLimit).when(p.admittedAt >= now-minorityLimit), "minority", "%v is sent to %s after %v on the minority side", cmd, to.Host.Name, now-w.minority.since)
 	default:
 		w.report(w.judgeMaster(p, to), "routing", "%v is sent to %s, which is not the master or is being replaced", cmd, to.Host.Name)
 	}
@@ -92,14 +92,9 @@ func (f *failover) judgeOldMaster(p *process, at time.Duration) verdict {
 // provided that it tells its run id.
 func (w *world) checkRunID(p *process, cmd *command, to *node) {
 	id, reached := p.view().RunID, to.Running() && cmd.attempts[len(cmd.attempts)-1].openedAt > to.StartedAt()
-	if reached && id != "" && id != to.RunID() && !p.loginRefused() && !to.was(to.StartedAt(), func(c condition) bool { return c.busy || c.full }) {
+	if reached && id != "" && id != to.RunID() && !cmd.client.hadNoLogin(to.StartedAt()) && !to.was(to.StartedAt(), func(c condition) bool { return c.busy || c.full }) {
 		w.violate("routing", "%v is sent to %s, which has restarted since its last probe", cmd, to.Host.Name)
 	}
-}
-
-// judgeRefusedProbes judges that p has not learned what its probes of n would have shown.
-func (p *process) judgeRefusedProbes(n *node, since time.Duration) verdict {
-	return knownAs("refused-probe-checks-nothing").when(p.loginRefused() || n.was(since, isFull))
 }
 
 // judgeWrongRole judges that a command has run on a node after that changed its role.

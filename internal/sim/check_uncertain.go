@@ -86,8 +86,8 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 		return violation
 	case c.listener.Mode == config.Shared && (cmd.blocks() || a.ClosedAt()-a.at >= a.by.nodeTimeout()-sampleInterval) && c.metFullNode(a.ClosedAt()):
 		return exemptAs("full-master")
-	case c.leftWithoutRunID(a.upstream):
-		return knownAs("missing-run-id-drops-connections")
+	case c.leftUnidentified(a.upstream):
+		return c.judgeUnidentified(a.upstream)
 	case cmd.exceedsHoldBytes() && w.net.Now()-a.at >= a.by.nodeTimeout() && c.hadView(a.at, func(v *sentinel.View) bool { return v.State == sentinel.Doubt }):
 		return exemptAs("unanswered-at-deadline")
 	}
@@ -110,20 +110,6 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 	})
 	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at) && !a.Blackholed()
 	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !c.left && !w.slowNetwork() && a.owners == 1
-}
-
-// leftWithoutRunID reports whether the client's View has changed while u was open, and one has lacked
-// the run id or the promotion of u's node, as the first Views of a new process do.
-func (c *client) leftWithoutRunID(u *upstream) bool {
-	if i := slices.IndexFunc(c.process.views, (*sentinel.View).Serving); i >= 0 && u.openedAt < c.movedAt {
-		if first := c.process.views[i]; first.Master == u.node.Addr() && c.w.net.TimeOf(first.Since) > c.movedAt {
-			return true // it was handed to a process that had verified no master
-		}
-	}
-	return c.hadView(u.openedAt, func(v *sentinel.View) bool {
-		return v.Serving() && (v.RunID != u.node.RunID() || v.Promotion != c.process.view().Promotion && u.node.term == u.term) && v.Master == u.node.Addr()
-	}) &&
-		c.hadView(u.openedAt, func(v *sentinel.View) bool { return c.w.net.TimeOf(v.Since) >= u.openedAt })
 }
 
 // mayHaveUnreadReplies reports whether holdfast may have closed a's connection with the reply unread.

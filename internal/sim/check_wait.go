@@ -35,7 +35,6 @@ type waitTimes struct {
 	confirming  time.Duration
 	stalled     time.Duration
 	deferred    time.Duration // for a reload or a switchover
-	otherLogin  time.Duration // held only because the login of other clients is refused
 	unexplained time.Duration
 
 	lastHeldAt time.Duration
@@ -92,9 +91,6 @@ func (w *world) measureWait(c *client) {
 		t.confirming += sampleInterval
 	case p != c.holdfast.current && t.deferred < handoverPause, p.switchover != nil && cmd.guards != nil && t.deferred < watchPause:
 		t.deferred += sampleInterval
-	case c.othersLoginRefused():
-		t.otherLogin, t.indirect = t.otherLogin+sampleInterval, true
-		w.measureHold(c)
 	case !cmd.hasToken() && c.mayAwaitOwnCommand(cmd.issuedAt):
 		t.indirect = true
 		w.measureHold(c)
@@ -157,8 +153,6 @@ func (w *world) judgeWait(cmd *command) verdict {
 	switch {
 	case t.unexplained > slack, t.absent > limit, t.held > connectLimit:
 		return violation
-	case t.otherLogin > slack:
-		return knownAs("refused-login-delays-other-clients")
 	case t.held > limit:
 		return exemptAs("connection-needs-time")
 	case t.held+t.silent > limit:

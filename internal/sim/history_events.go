@@ -81,7 +81,12 @@ func (p *process) couldAsk(s *sentinelmodel.Sentinel, from, to time.Duration) bo
 
 // couldProbe reports whether n would have answered p's probes all the time since then.
 func (p *process) couldProbe(n *node, since time.Duration) bool {
-	return !p.loginRefused() && !n.was(since, func(c condition) bool { return c.silent || c.full }) && !p.w.wasCut(p.owner.host, n.Host, since, never)
+	return !p.loginRefused() && p.couldReach(n, since)
+}
+
+// couldReach reports whether n would have answered each new connection of p.
+func (p *process) couldReach(n *node, since time.Duration) bool {
+	return !n.was(since, func(c condition) bool { return c.silent || c.full }) && !p.w.wasCut(p.owner.host, n.Host, since, never)
 }
 
 // notice has the times from which a process could know of the stages of a failover, or never.

@@ -61,6 +61,9 @@ func (w *world) sample() {
 	}
 	for _, h := range w.holdfasts {
 		w.checkServing(h)
+		for _, p := range h.processes {
+			p.sampleProbes()
+		}
 		for _, c := range h.clients {
 			w.measureWait(c)
 		}

@@ -238,9 +238,3 @@ func (c *client) masterExplainsHold(since time.Duration) bool {
 			m.was(since-backoffTime, func(c condition) bool { return c.silent || c.loading || c.full || !c.master })
 	})
 }
-
-// othersLoginRefused reports whether the client's process may be dialing with a refused login for the
-// clients of another listener.
-func (c *client) othersLoginRefused() bool {
-	return c.process.loginRefused() && slices.ContainsFunc(c.process.cfg.Listeners, func(l config.Listener) bool { return l.Trust || l.Password != "" })
-}

@@ -36,6 +36,7 @@ type holdfast struct {
 
 // process is the real proxy and tracker, started as cmd/holdfast does.
 type process struct {
+	probeHistory
 	w     *world
 	owner *holdfast
 	name  string
@@ -107,6 +108,7 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.recordRequests(p, s, b) }
+	p.lentPasswords = map[string]bool{}
 	p.sentAt, p.served = map[string]time.Duration{}, map[nodeTerm]bool{}
 	p.sim.OnConnWrite = func(s *simnet.Socket, b []byte) {
 		if request := string(b); w.other == nil || !concernsSecondMaster(s, request) {

@@ -38,21 +38,6 @@ func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
 	}, withMaxWait(5*time.Second), requireOneReplica)
 }
 
-func TestRefusedLoginKeepsConnections(t *testing.T) {
-	runScenario(t, config.Dedicated, func(s *scenario) {
-		s.first.SetUser(holdfastUser, "other")
-		s.first.KillClients()
-		s.net.Sleep(3 * time.Second)
-		s.fenceMaster()
-		s.abortFailover()
-		s.net.Sleep(3 * time.Second)
-		c := s.dialChecked(0, 0)
-		c.do(c.login, c.subscribe)
-		s.first.SetUser(holdfastUser, s.passwords[holdfastUser])
-		s.net.Sleep(3 * time.Second)
-	}, withLogins)
-}
-
 func TestExpiredCommandKeepsSubscription(t *testing.T) {
 	runScenario(t, config.Dedicated, func(s *scenario) {
 		c := s.dialChecked(0, 0)
@@ -71,6 +56,7 @@ func TestExpiredCommandKeepsSubscription(t *testing.T) {
 // its own login.
 func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
 	s.setPassword(holdfastUser)
+	s.first.DeniesInfo = true
 	s.first.KillClients()
 	s.net.Sleep(3 * time.Second)
 	c := s.dialChecked(0, 0)
@@ -150,18 +136,6 @@ func TestRefusalsDoNotMakeCommandSuspect(t *testing.T) {
 		s.killNode(s.first, time.Second, redismodel.AppendOnly)
 		c.do()
 	})
-}
-
-func TestRefusedLoginDelaysOnlyItsClients(t *testing.T) {
-	runScenario(t, config.Dedicated, func(s *scenario) {
-		s.setPassword(holdfastUser)
-		s.dialListener(1).send("GET k")
-		for range 3 {
-			s.net.Sleep(1300 * ms)
-			c := s.dialChecked(0, 0)
-			c.do(c.login, c.get)
-		}
-	}, withLogins, func(s *settings) { s.listeners = append(s.listeners, "trust: true") })
 }
 
 func TestRefusedPopOfDepartedClientIsDropped(t *testing.T) {

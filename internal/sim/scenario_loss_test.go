@@ -319,21 +319,6 @@ func TestBusyMasterIsNotVerified(t *testing.T) {
 	}, withRequests)
 }
 
-func TestMinorityStopsWritingWithoutLogin(t *testing.T) {
-	runScenario(t, config.Shared, func(s *scenario) {
-		s.keepWriting(0)
-		s.setPassword(holdfastUser)
-		for _, c := range s.first.Conns() {
-			if c.User == holdfastUser {
-				c.Kill()
-			}
-		}
-		s.net.Sleep(probeTime)
-		s.partition(minoritySide)
-		s.net.Sleep(minorityLimit + time.Second)
-	}, withLogins, withAutomaticFailover)
-}
-
 // After the failover of two nodes there is no replica until the old master is demoted.
 func TestEventualReplicaListenerLeavesPromotedReplica(t *testing.T) {
 	runScenario(t, config.Shared, func(s *scenario) {

@@ -34,6 +34,9 @@ func (t *infoText) number(name string, value int64) { t.text(name, strconv.Forma
 func (t *infoText) flag(name string, value bool)    { t.text(name, choose(value, "1", "0")) }
 
 func (c *Conn) info(args []string) string {
+	if c.node.DeniesInfo {
+		return "-NOPERM this user has no permissions to run the 'info' command\r\n"
+	}
 	var t infoText
 	for _, section := range infoSections {
 		if len(args) == 1 && section.name != "Commandstats" || slices.ContainsFunc(args[1:], func(name string) bool { return strings.EqualFold(name, section.name) }) {

@@ -17,6 +17,8 @@ type Node struct {
 	Priority int    // replica-priority
 	OnChange func() // if set, is called when the data, the role or the process has changed
 
+	DeniesInfo bool // no user has +info
+
 	cluster *Cluster
 	net     *simnet.Net
 	version *version

@@ -14,6 +14,7 @@ var Exemptions = []Exemption{
 	{"switchover-interrupted", 2, "lost-writes", "a node that fails or cannot be reached cannot be reconfigured in time; this excuses no loss"},
 	{"repeated-pop", 2, "uncertain-writes", "failover.reissue_blocking asks to wait again, and a lost reply looks like none"},
 	{"role-changed-unannounced", 3, "routing", "Redis tells its clients nothing of a REPLICAOF"},
+	{"node-refuses-info", 1, "partitions", "only INFO shows a restart or lost replicas, and a node may refuse it on every connection and to every login"},
 	{"same-as-direct", 1, "routing", "Redis does the same on a direct connection, such as a pop for a client whose close has not arrived"},
 	{"master-lacks-data", 34, "reads", "a read cannot return what its master has lost or never received"},
 

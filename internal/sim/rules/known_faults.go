@@ -3,7 +3,6 @@ package rules
 // KnownFaults lists the violations that a run reports without failing.
 var KnownFaults = []KnownFault{
 	// Loss, reads and routing.
-	{"refused-probe-checks-nothing", 1, "TestMinorityStopsWritingWithoutLogin", "while a node refuses holdfast's probes, its role, restart and replicas are not checked"},
 
 	// Messages.
 	{"subscriber-kept-after-kill", 2, "TestKilledSubscriberIsClosedSoonAfterFailover", "with release: promoted, a subscriber whose connection breaks within 3 s of a failover, a start or a reload is subscribed again, and misses messages"},
@@ -12,8 +11,6 @@ var KnownFaults = []KnownFault{
 	{"failover-drops-unread-messages", 1, "TestSlowSubscriberGetsMessagesFromBeforeFailover", "a failover drops the messages that holdfast has left in the socket of a subscriber that reads slowly, and the subscriber stays connected"},
 
 	// Errors, waits and closes.
-	{"missing-run-id-drops-connections", 2, "TestRefusedLoginKeepsConnections", "holdfast closes working connections to the master if it has opened them without knowing its run id and its last promotion"},
 	{"refused-command-closes-subscriber", 1, "TestExpiredCommandKeepsSubscription", "a subscriber loses its working connection to the master when its command expires or is refused"},
-	{"refused-login-delays-other-clients", 1, "TestRefusedLoginDelaysOnlyItsClients", "the backoff after holdfast's refused login also delays clients with their own"},
 	{"failover-closes-as-server", 2, "TestRepeatedPromotionKeepsClient", "a Sentinel's CLIENT KILL that no probe explains closes the client"},
 }

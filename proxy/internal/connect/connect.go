@@ -82,6 +82,12 @@ type ReplayError struct {
 
 func (e *ReplayError) Error() string { return e.Step + " refused: " + e.Reply }
 
+// OwnLoginError reports that the node refused a login of holdfast. It affects only the clients that
+// depend on that login.
+type OwnLoginError struct{ error }
+
+func (e OwnLoginError) Unwrap() error { return e.error }
+
 // BusyError is the BUSY reply of a node that is running a script and refuses other commands.
 type BusyError struct{ Reply string }
 
@@ -106,7 +112,7 @@ func Open(ctx context.Context, spec Spec) (Conn, error) {
 	h := handshake{Spec: spec}
 	err := h.open(ctx)
 	var replayErr *ReplayError
-	if spec.Fallback.Steps != nil && errors.As(err, &replayErr) {
+	if spec.Fallback.Steps != nil && (errors.As(err, &replayErr) || errors.As(err, new(OwnLoginError))) {
 		spec.Plan = spec.Fallback
 		h = handshake{Spec: spec}
 		err = h.open(ctx)

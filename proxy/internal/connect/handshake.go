@@ -41,7 +41,7 @@ func (h *handshake) login() error {
 	var refusal node.Refusal
 	switch {
 	case anonymous && h.Plan.AllowCertLogin && isErrorReply(err, "NOAUTH"):
-		return errCertLoginNotGranted
+		return OwnLoginError{errCertLoginNotGranted}
 	case anonymous && isErrorReply(err, "NOAUTH"):
 		// The client will log in itself. If the View has not verified the role, it is checked after
 		// that login.
@@ -151,7 +151,7 @@ func (h *handshake) classifyLoginError(reply string) error {
 	case denied && h.Plan.IsClientLogin:
 		return &ReplayError{"login", reply}
 	case denied:
-		return fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", h.Plan.Login.Username, reply)
+		return OwnLoginError{fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", h.Plan.Login.Username, reply)}
 	}
 	return fmt.Errorf("login refused: %s", reply)
 }

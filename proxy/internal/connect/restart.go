@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/borrowed"
 	"holdfast/node"
 	"holdfast/sentinel"
 )
@@ -25,6 +26,7 @@ type RestartCheck struct {
 	timeout time.Duration
 	tracker Tracker
 	server  *Server
+	lent    *borrowed.Access
 	running sync.WaitGroup
 
 	mu       sync.Mutex
@@ -55,9 +57,12 @@ const (
 
 var errNotMaster = errors.New("the node is no longer the master")
 
-// NewRestartCheck returns a RestartCheck that uses holdfast's own login. Its Run must be called.
-func NewRestartCheck(nodes node.Servers, login config.Login, timeout time.Duration, tracker Tracker, server *Server) *RestartCheck {
-	return &RestartCheck{nodes: nodes, login: login, timeout: timeout, tracker: tracker, server: server, changed: make(chan struct{})}
+// NewRestartCheck returns a RestartCheck that uses holdfast's own login or, if that is refused, one in
+// lent. It lends its connection in turn. Its Run must be called.
+func NewRestartCheck(nodes node.Servers, login config.Login, timeout time.Duration, tracker Tracker, server *Server, lent *borrowed.Access) *RestartCheck {
+	rc := &RestartCheck{nodes: nodes, login: login, timeout: timeout, tracker: tracker, server: server, lent: lent, changed: make(chan struct{})}
+	lent.LendConn(rc.info)
+	return rc
 }
 
 // Run keeps the connection open until ctx is done. When a client needs it, the master may be busy or full.

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/internal/borrowed"
 	"holdfast/internal/nodeinfo"
 	"holdfast/node"
 )
@@ -16,6 +17,9 @@ type keptConn struct {
 	connected atomic.Bool
 	requested chan struct{}
 	cancel    context.CancelFunc
+	done      <-chan struct{}
+
+	infoRequests chan infoRequest
 
 	// Only its goroutine uses these fields.
 	conn     *node.Conn
@@ -45,7 +49,8 @@ func (k *keptConn) isStuck(limit time.Duration) bool {
 func (rc *RestartCheck) openLocked() {
 	rc.next.close()
 	ctx, cancel := context.WithCancel(context.Background())
-	k := &keptConn{addr: rc.addr, startedAt: time.Now(), requested: make(chan struct{}, 1), cancel: cancel}
+	k := &keptConn{addr: rc.addr, startedAt: time.Now(), requested: make(chan struct{}, 1), cancel: cancel,
+		done: ctx.Done(), infoRequests: make(chan infoRequest)}
 	rc.next = k
 	rc.running.Go(func() {
 		defer cancel()
@@ -102,6 +107,10 @@ func (rc *RestartCheck) serve(ctx context.Context, k *keptConn) error {
 		for rc.lastRequest() == request {
 			select {
 			case <-k.requested:
+			case req := <-k.infoRequests:
+				if err := k.answer(req); err != nil {
+					return err
+				}
 			case <-ctx.Done():
 				return ctx.Err()
 			}
@@ -113,7 +122,10 @@ func (rc *RestartCheck) serve(ctx context.Context, k *keptConn) error {
 // closes the connection after its refusal.
 func (rc *RestartCheck) logIn(k *keptConn) error {
 	err := k.conn.LoginAsHoldfast(rc.login)
-	if k.loggedIn = err == nil; node.Refused(err) && !isErrorReply(err, "ERR max number of clients") {
+	if node.Refused(err) && node.LoginRefused(err) {
+		_, err = rc.lent.LogIn(k.conn, k.addr, "server")
+	}
+	if k.loggedIn = err == nil; err == borrowed.ErrNoAccess || node.Refused(err) && !isErrorReply(err, "ERR max number of clients") {
 		return nil
 	}
 	return err
@@ -123,7 +135,7 @@ func (rc *RestartCheck) logIn(k *keptConn) error {
 // that it does not fill the ACL log.
 func (rc *RestartCheck) ask(k *keptConn) (err error) {
 	v := rc.tracker.View()
-	wantsRunID := k.runID == "" && v.RunID != "" && v.Proven
+	wantsRunID := k.runID == "" && v.RunID != "" && (v.Proven || rc.lent.HasLogin(k.addr))
 	if wantsRunID && !k.loggedIn {
 		if err := rc.logIn(k); err != nil {
 			return err

@@ -48,7 +48,7 @@ func (m *Machine) nodeProbes() (jobs []Job) {
 func (m *Machine) nextNodeProbe(n *Node) time.Time {
 	last := n.probe.StartedAt
 	switch {
-	case !m.view.Proven && n.probe.Status == StatusAuthRequired: // each refused login is an entry in its ACL LOG
+	case (!m.view.Proven || m.probes[m.addr].LoginRefused) && n.probe.Status == StatusAuthRequired: // each refused login is an entry in its ACL LOG
 		return last.Add(settingsInterval)
 	case last.Before(n.changedAt), last.Before(m.usable.absences[n.Address].since), m.verified.FinishedAt.Sub(last) >= minNodeProbeInterval:
 		return m.now

@@ -35,7 +35,7 @@ type Probe struct {
 	StartedAt     time.Time // everything in the result is newer than this
 	FinishedAt    time.Time
 	Status        Status
-	LoginRefused  bool   // StatusAuthRequired because holdfast's login was refused
+	LoginRefused  bool   // holdfast's login was refused; StatusAuthRequired unless INFO was read in another way
 	ConnRefused   bool   // StatusConnFailed because nothing listens at the address
 	Busy          bool   // it has refused INFO because a script is running
 	Reason        string // describes the node's reply, or the error
@@ -76,6 +76,12 @@ func (p *Probe) SetInfo(role string, info nodeinfo.Info) {
 	default:
 		p.Status, p.Reason = StatusMaster, p.Addr+" reports role:master"
 	}
+}
+
+// IsRefused reports whether the node runs, but has refused the connection or holdfast's login, so that
+// p shows nothing.
+func (p Probe) IsRefused() bool {
+	return p.Status == StatusRoleUnknown || p.Status == StatusAuthRequired && p.LoginRefused
 }
 
 // RepliedAt returns when the node replied, or zero if it did not.

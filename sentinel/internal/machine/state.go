@@ -119,6 +119,8 @@ func (m *Machine) becomeServing(p Probe) {
 	reason := m.adoptReason + "; reports role:master"
 	if p.Status == StatusAuthRequired {
 		reason = m.adoptReason + "; its role is not verified: " + p.Reason
+	} else if p.LoginRefused {
+		reason = m.adoptReason + "; " + p.Reason
 	}
 	if m.served && p.RunID != m.lastRunID && p.RunID != "" && m.lastRunID != "" {
 		reason = "restarted; " + reason

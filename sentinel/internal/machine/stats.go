@@ -151,7 +151,7 @@ func (m *Machine) stats(t Tally) MasterStats {
 
 // Trouble is a problem with the master or its Sentinels that no other field of MasterStats shows.
 type Trouble struct {
-	Kind  string // sentinel-stranger, sentinel-twins, old-master-diverged, lineage-broken; from Group.Stats also failover-unsafe
+	Kind  string // sentinel-stranger, sentinel-twins, old-master-diverged, lineage-broken, master-unchecked; from Group.Stats also failover-unsafe
 	About string // the affected address
 	Text  string
 }
@@ -166,7 +166,7 @@ func (m *Machine) downAfter() (longest time.Duration) {
 	return longest
 }
 
-// troubles returns the current problems. Each is also logged where it is detected.
+// troubles returns the current problems.
 func (m *Machine) troubles() (all []Trouble) {
 	for _, addr := range slices.Sorted(maps.Keys(m.sentinels)) {
 		s := m.sentinels[addr]
@@ -185,6 +185,10 @@ func (m *Machine) troubles() (all []Trouble) {
 		if old := m.oldMasters[addr]; old.skipReason != "" && !old.seenAsReplica {
 			all = append(all, Trouble{"old-master-diverged", addr, old.skipReason})
 		}
+	}
+	if p := m.probes[m.addr]; m.view.Serving() && p.IsRefused() {
+		all = append(all, Trouble{"master-unchecked", m.addr, "the checks for a network partition and a restart do not work, " +
+			"because no connection or login of holdfast can read the master's INFO: " + p.Reason})
 	}
 	if m.lineage.Broken != "" {
 		all = append(all, Trouble{"lineage-broken", m.addr, m.lineage.Broken})

@@ -41,7 +41,7 @@ type View struct {
 	Epoch  uint64    // epoch of the configuration that names Master
 	Master string    // host:port to dial, after the address map and DNS; "" if none is accepted yet
 	RunID  string    // run id of the verified process; "" if unknown
-	Proven bool      // the node reported role:master to holdfast's own login
+	Proven bool      // the node reported role:master to a probe
 	Stream string    // the master's replication id when the View was created; "" if unknown
 	Reason string    // explains this View to an operator
 	Since  time.Time // time of publication

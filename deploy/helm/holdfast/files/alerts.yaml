@@ -202,6 +202,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: The master has been unavailable for longer than a failover takes"
+      - alert: HoldfastMasterUnchecked
+        expr: holdfast_trouble{id="master-unchecked"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: The master serves clients but refuses holdfast's probes, so holdfast notices neither the [minority side of a partition](promises.md#partitions) nor a restart"
       - alert: HoldfastMasterUnserved
         expr: holdfast_trouble{id="master-unserved"} > 0
         for: 30s
