@@ -3,54 +3,59 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"holdfast/sentinel"
 )
 
-// outage is the time in which a listener's master has been absent or silent without a break.
+// outage is the time in which a master has been absent or silent without a break.
 type outage struct {
 	since     instant // zero if there is none
 	checkedAt instant
-	heardAt   instant // no outage counts from before this time
 }
 
 // maxOutageCheckGap is the time between two checks above which holdfast itself has been stalled.
 const maxOutageCheckGap = 500 * time.Millisecond
 
-// update returns the length of the outage. silentSince is when the oldest unanswered probe of v's
-// master began, or the zero time.
-func (o *outage) update(v *sentinel.View, silentSince time.Time, now instant) time.Duration {
-	if o.checkedAt != 0 && now.Sub(o.checkedAt) > maxOutageCheckGap && (o.since == 0 || o.checkedAt.Sub(o.since) < maxOutageCheckGap) {
-		o.heardAt = now // the reply may be waiting in its socket
+// update begins or ends the outage. silentSince is when the oldest unanswered probe of v's master
+// began, or the zero time.
+func (o *outage) update(v *sentinel.View, silentSince time.Time, now instant) {
+	if o.checkedAt != 0 && now.Sub(o.checkedAt) > maxOutageCheckGap && o.length(o.checkedAt) < maxOutageCheckGap {
+		o.since = now // the reply may be waiting in its socket
 	}
 	switch o.checkedAt = now; {
 	case !v.Serving():
 		o.since = cmp.Or(o.since, now)
 	case silentSince.IsZero():
 		o.since = 0
-		return 0
 	default:
-		o.since = instantOf(silentSince)
+		o.since = max(o.since, instantOf(silentSince))
 	}
-	return now.Sub(max(o.since, o.heardAt))
 }
 
-// watchOutages makes the listener fail fast during each outage that outlasts fail_fast_after, until ctx
-// is done.
-func (lis *listener) watchOutages(ctx context.Context) {
+func (o *outage) length(now instant) time.Duration { return now.Sub(cmp.Or(o.since, now)) }
+
+// watchOutages makes m's listeners fail fast during each outage that outlasts their fail_fast_after,
+// until ctx is done.
+func (p *Proxy) watchOutages(ctx context.Context, m *master) {
+	listeners := slices.DeleteFunc(slices.Clone(p.listeners), func(lis *listener) bool { return lis.master != m || lis.cfg.FailFastAfter == 0 })
+	if len(listeners) == 0 {
+		return
+	}
 	ticker := time.NewTicker(tickInterval)
 	defer ticker.Stop()
-	var o outage
+	o := outage{since: instant(m.outageSince.Load())}
 	for {
-		v := lis.master.tracker.View()
-		isLong := func() bool {
-			return o.update(v, lis.master.unansweredSince(v.Master), readClock()) >= time.Duration(lis.cfg.FailFastAfter)
+		v, now := m.tracker.View(), readClock()
+		o.update(v, m.unansweredSince(v.Master), now)
+		if v.Serving() && o.length(now) > tickInterval { // probes need new connections, and the open ones may still work
+			p.runOnAllLoops(func(l *loop) { o.since = max(o.since, l.backends[m.index].silence.heardAt) })
 		}
-		if isLong() && v.Serving() && !lis.failingFast.Load() { // probes need new connections, and the open ones may still work
-			lis.proxy.runOnAllLoops(func(l *loop) { o.heardAt = max(o.heardAt, l.backends[lis.master.index].lastReplyAt) })
+		m.outageSince.Store(int64(o.since))
+		for _, lis := range listeners {
+			lis.setFailingFast(o.length(now) >= time.Duration(lis.cfg.FailFastAfter))
 		}
-		lis.setFailingFast(isLong())
 		select {
 		case <-ticker.C:
 		case <-v.Superseded():
@@ -86,7 +91,7 @@ func (lis *listener) setFailingFast(failing bool) {
 
 // outageReason says why the master is absent, or else that it is silent.
 func (m *master) outageReason() string {
-	if v := m.tracker.View(); v.Serving() {
+	if m.tracker.View().Serving() {
 		return "it does not reply"
 	}
 	return m.tracker.Reason()

@@ -22,7 +22,7 @@ func sentFields(s *session) []any {
 		&s.out.buf, &s.out.replyMode, &s.out.failoverNotified,
 		&s.lastSend.at, &s.lastSend.writeUpstream, &s.lastSend.multipleUpstreams,
 		&s.pin.reason, &s.pin.permanent, &s.pin.unknownState, &s.pin.remaining, &s.pin.remainingReason,
-		&s.wait.since, &s.wait.retry.failures,
+		&s.wait.since, &s.editExtras().holdClock, &s.wait.retry.failures,
 		&s.wait.retry.refusals, &s.auth.access, &s.auth.authenticated, &s.auth.passwordExempt,
 		&s.editExtras().library, &s.editExtras().lookup, &s.editExtras().redirectID, &s.editExtras().subscribedOn,
 		&s.stats.connectedAt, &s.stats.commands, &s.stats.bytesIn, &s.stats.bytesOut,

@@ -9,6 +9,9 @@ type Clocks struct {
 
 	// Unreplicated says, by listener address, since when writes may be unconfirmed.
 	Unreplicated map[string]time.Time `json:"Unreplicated,omitempty"`
+
+	// OutageSince is when the current outage began, if a listener has fail_fast_after.
+	OutageSince time.Time `json:"OutageSince,omitzero"`
 }
 
 // masterChange is the last change of the serving master that this process or a predecessor has seen.
@@ -27,6 +30,9 @@ func (p *Proxy) Clocks() map[string]Clocks {
 				c.ChangedAt = now.Add(change.at.Sub(instantOf(now)))
 			}
 		}
+		if since := instant(m.outageSince.Load()); since != 0 {
+			c.OutageSince = now.Add(since.Sub(instantOf(now)))
+		}
 		all[m.name] = c
 	}
 	for _, lis := range p.listeners {
@@ -44,6 +50,9 @@ func (p *Proxy) InheritClocks(all map[string]Clocks) {
 		c := all[backend.master.name]
 		if c.Node != "" {
 			backend.master.lastChange.Store(&masterChange{c.Node, min(instantOf(c.ChangedAt), now)})
+		}
+		if !c.OutageSince.IsZero() {
+			backend.master.outageSince.Store(int64(min(instantOf(c.OutageSince), now)))
 		}
 		for _, acks := range backend.ackTrackers {
 			if since, ok := c.Unreplicated[acks.listener.cfg.Address]; ok && acks.listener.cfg.MaxUnreplicated > 0 {

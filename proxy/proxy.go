@@ -106,6 +106,7 @@ type master struct {
 	inFailover atomic.Bool           // set by watchViews from the end of a serving View until no client is waiting
 
 	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
+	outageSince     atomic.Int64                // an instant, or 0; set by watchOutages, for a handover
 
 	askedAt           atomic.Int64 // see silence.anyAskedAt
 	slotReservedUntil atomic.Int64 // until this instant, the next free slot on a node at maxclients is reserved for a shared upstream
@@ -224,6 +225,7 @@ func (p *Proxy) Run(ctx context.Context) {
 		helpers.Go(func() { p.watchViews(watchCtx, m) })
 		helpers.Go(func() { p.watchFailoverAlerts(watchCtx, m) })
 		helpers.Go(func() { p.watchScripts(watchCtx, m) })
+		helpers.Go(func() { p.watchOutages(watchCtx, m) })
 		if m.restarts != nil {
 			helpers.Go(func() { m.restarts.Run(watchCtx) })
 		}
@@ -242,9 +244,6 @@ func (p *Proxy) Run(ctx context.Context) {
 		accepting.Go(func() { lis.serve(p.acceptCtx, handshakeCtx) })
 		if lis.endpoint != nil {
 			helpers.Go(func() { lis.endpoint.Run(watchCtx) })
-		}
-		if lis.cfg.FailFastAfter != 0 {
-			helpers.Go(func() { lis.watchOutages(watchCtx) })
 		}
 		if lis.tls != nil {
 			accepting.Go(func() { lis.tls.Keys.Follow(handshakeCtx, p.log) })

@@ -137,3 +137,13 @@ func TestFailFastClosesWaitingTunnels(t *testing.T) {
 		idle.doExpect("PING", "+PONG")
 	}, withFailFast)
 }
+
+func TestReloadKeepsFailingFast(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dial()
+		s.killMaster()
+		c.doExpect("GET k", textFailFast)
+		s.reloadAndWait()
+		s.expectFailingFast(c)
+	}, withFailFast)
+}
