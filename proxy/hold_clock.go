@@ -96,8 +96,9 @@ func (l *loop) stopHoldClock(s *session) {
 	if c == nil || s.isHolding() {
 		return
 	}
-	if c.running {
-		c.elapsed, c.updatedAt, c.running = c.read(l.now), l.now, false
+	refused := s.pending.HasRetries() && !l.isHoldOver(s, l.now) // a refused command waits for the replies to later ones
+	if c.running != refused {
+		c.elapsed, c.updatedAt, c.running = c.read(l.now), l.now, refused
 	}
 	if c.dropAnswered(s); len(c.marks) == 0 || !s.has(outAtMaster|outAtReplica|outInput) {
 		s.extra.holdClock = nil
