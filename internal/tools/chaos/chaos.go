@@ -179,6 +179,10 @@ func (cfg Config) newRunState(from *redistest.Host, endpoint *RunningEndpoint) *
 // newWorkload returns the clients that the fault asks for.
 func (cfg Config) newWorkload(env *Env, endpoint *RunningEndpoint, state *runState) *workload {
 	switch {
+	case cfg.Fault.addClients != nil:
+		load := newWorkload(state, 0)
+		cfg.Fault.addClients(load)
+		return load
 	case cfg.Fault.writersOnly:
 		return newWorkload(state, 1) // the writers are the first group
 	case cfg.Fault.writersOnEach:

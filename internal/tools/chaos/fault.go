@@ -52,6 +52,9 @@ type Fault struct {
 	MaxPause time.Duration
 	// MaxFollowDelay limits Report.FollowDelay. 0 means no limit.
 	MaxFollowDelay time.Duration
+	// MaxMeanErrors limits the mean of Report.Uncertain over all runs. 0 means no limit. With a limit,
+	// MinErrorFreePercent of the runs must have none.
+	MaxMeanErrors, MinErrorFreePercent int
 	// OnRequest means that the fault is left out of "all", because it takes long.
 	OnRequest bool
 	// NeedsTwoReplicas means that the fault does not apply to a cluster of two nodes.
@@ -72,6 +75,7 @@ type Fault struct {
 	inject       func(context.Context, *injector) error
 
 	lag           func() time.Duration // returns the lag of one replica; nil means none
+	addClients    func(*workload)      // if set, it adds the only clients
 	writersOnEach bool                 // each holdfast has every kind of writer, and no other clients
 }
 
@@ -147,6 +151,14 @@ var Faults = []Fault{
 	powerFailure("power", "master"),
 	powerFailure("power-1", "1"),
 	powerFailure("power-all", "all"),
+	silence{}.fault(),
+	silence{multiplexed: true}.fault(),
+	silence{dead: true}.fault(),
+	silence{dead: true, multiplexed: true}.fault(),
+	silence{idle: true}.fault(),
+	silence{multiplexed: true, idle: true}.fault(),
+	silence{dead: true, idle: true}.fault(),
+	silence{dead: true, multiplexed: true, idle: true}.fault(),
 }
 
 func injectNothing(_ context.Context, inj *injector) error {

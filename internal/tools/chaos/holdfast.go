@@ -34,6 +34,7 @@ func Holdfast(binary, release, mode string) Endpoint {
 type holdfastSettings struct {
 	onCrash        string // failover.on_crash
 	acknowledge    string // of the listener, unless the launcher sets it
+	checkMaster    string // of the listener
 	extraInstances int
 	lateDemotion   bool // pass --late-demotion to holdfast switchover
 }
@@ -74,6 +75,9 @@ func (h holdfastLauncher) start(env *Env, host *redistest.Host, log io.Writer) (
 	listener, failover, switchover := h.mode, h.release, []string{"switchover", env.MasterName()}
 	if env.holdfast.acknowledge != "" && !strings.Contains(listener, "acknowledge:") {
 		listener += ", acknowledge: " + env.holdfast.acknowledge
+	}
+	if env.holdfast.checkMaster != "" {
+		listener += ", check_master: " + env.holdfast.checkMaster
 	}
 	if env.holdfast.onCrash != "" {
 		failover += ", on_crash: " + env.holdfast.onCrash

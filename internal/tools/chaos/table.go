@@ -21,9 +21,11 @@ type Result struct {
 	totalSeconds float64 // duration of all runs
 }
 
-// OK reports whether every run produced a report without failed columns, and a control lost writes.
+// OK reports whether every run produced a report without failed columns, errors are rare enough, and a
+// control lost writes.
 func (r Result) OK() bool {
-	return len(r.Failures) == 0 && !r.lacksLoss() && !slices.ContainsFunc(r.Reports, func(rep *Report) bool {
+	_, fewErrors := r.checkErrorRate()
+	return len(r.Failures) == 0 && fewErrors && !r.lacksLoss() && !slices.ContainsFunc(r.Reports, func(rep *Report) bool {
 		return len(rep.FailedColumns(r.Fault, r.Release)) != 0
 	})
 }
@@ -170,6 +172,8 @@ func (r Result) Details() string {
 			fmt.Fprintf(&b, "%s run %d: %s\n", r.Fault.Name, i+1, line)
 		}
 	}
+	errorRate, _ := r.checkErrorRate()
+	b.WriteString(errorRate)
 	if r.lacksLoss() {
 		fmt.Fprintf(&b, "%s: this control must lose writes, and lost none\n", r.Fault.Name)
 	}
