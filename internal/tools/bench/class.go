@@ -48,6 +48,8 @@ var classes = []class{
 	getClass("p16", "GET 64 B, 50 connections, pipeline 16", smallValueSize, 50, 16),
 	getClass("p100", "GET 64 B, 50 connections, pipeline 100", smallValueSize, 50, 100),
 	{name: "set", title: "SET 64 B, 50 connections", command: "SET", valueSize: smallValueSize, conns: 50, pipeline: 1},
+	{name: "setp16", title: "SET 64 B, 50 connections, pipeline 16", command: "SET", valueSize: smallValueSize, conns: 50, pipeline: 16},
+	{name: "setmux", title: "SET 64 B, open loop, 1 000/s on 1 connection", command: "SET", valueSize: smallValueSize, conns: 1, pipeline: 1, rate: 1_000},
 	getClass("1k", "GET 1 KiB, 50 connections", 1<<10, 50, 1),
 	getClass("16k", "GET 16 KiB, 50 connections", 16<<10, 50, 1),
 	getClass("64k", "GET 64 KiB, 20 connections", 64<<10, 20, 1),

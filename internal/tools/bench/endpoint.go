@@ -46,6 +46,8 @@ const (
 	epHAProxy1  = "haproxy-1t"
 	epTwemproxy = "nutcracker"
 	epFloor     = "floor"
+
+	epBeforeDedicated = "holdfast-before-dedicated"
 )
 
 // allEndpoints returns every endpoint, in table column order. binary is the path of holdfast,
@@ -69,7 +71,8 @@ func allEndpoints(binary, beforeBinary, self string) []endpoint {
 		{name: epFloor, binary: self, setup: floorSetup, skipRules: skipRules{smallValuesOnly, noTLS}, constantReply: true},
 	}
 	if beforeBinary != "" {
-		all = slices.Insert(all, 2, endpoint{name: epBefore, binary: beforeBinary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true})
+		all = slices.Insert(all, 2, endpoint{name: epBefore, binary: beforeBinary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
+			endpoint{name: epBeforeDedicated, binary: beforeBinary, versionArgs: []string{"version"}, setup: holdfastSetup("dedicated"), skipRules: skipRules{needsTwoFDsPerClient}, isHoldfast: true})
 	}
 	return all
 }

@@ -224,7 +224,7 @@ func TestInstalledEndpoints(t *testing.T) {
 		withTLS(getClass("small", "", 64, 5, 1)), withTLS(getClass("big", "", 64<<10, 2, 1)),
 		{command: "GET", valueSize: 64, conns: 3, pipeline: 1, shortLived: true}, {command: "GET", valueSize: 64, conns: 3, pipeline: 1, useGoRedis: true},
 	}
-	bed, err := newTestbed(t.Context(), "redis-server", selected)
+	bed, err := newTestbed(t.Context(), "redis-server", selected, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

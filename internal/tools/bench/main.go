@@ -64,6 +64,7 @@ func main() {
 type options struct {
 	server    string // redis-server binary
 	window    time.Duration
+	distance  time.Duration // added to the round trip from holdfast to the master
 	rounds    int
 	classes   []class
 	endpoints []endpoint
@@ -71,13 +72,16 @@ type options struct {
 	jsonPath  string
 	reload    bool   // only measure the cost of a reload
 	floorPort string // if set, run as the floor server on this port
+
+	relayPort, relayAddrPath string // if set, run as the relay; see serveRelay
 }
 
 func parseFlags(args []string) (options, error) {
 	var o options
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	binary := f.String("holdfast", "bin/holdfast", "the holdfast `binary`")
-	beforeBinary := f.String("before", "", "a second holdfast `binary`, measured in every class as the endpoint "+epBefore)
+	beforeBinary := f.String("before", "", "a second holdfast `binary`, measured in every class as the endpoints "+epBefore+" and "+epBeforeDedicated)
+	f.DurationVar(&o.distance, "distance", 0, "delay the master's replies to holdfast by this much; only for holdfast's endpoints and classes without replicas")
 	f.StringVar(&o.server, "redis", "redis-server", "the redis-server `binary`, also used for Sentinel")
 	f.DurationVar(&o.window, "duration", time.Second, "measurement window per endpoint and round; warm-up takes another quarter of it")
 	f.IntVar(&o.rounds, "rounds", 5, "number of times each endpoint is measured; idle classes run once")
@@ -87,6 +91,8 @@ func parseFlags(args []string) (options, error) {
 	f.BoolVar(&o.reload, "reload", false, "measure only the cost of a reload, with 100, 1 000 and 10 000 clients")
 	f.StringVar(&o.jsonPath, "json", "", "write the results of all runs to this `file`, updated after each class")
 	f.StringVar(&o.floorPort, "floor", "", "run as the baseline server for the floor endpoint on this `port`, instead of measuring")
+	f.StringVar(&o.relayPort, "relay", "", "run as the relay of -distance to this `port`, instead of measuring")
+	f.StringVar(&o.relayAddrPath, "relay-addr", "", "the `file` to which -relay writes its address")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -107,6 +113,9 @@ func parseFlags(args []string) (options, error) {
 		return o, err
 	}
 	o.endpoints, o.skipped, err = selectEndpoints(allEndpoints(*binary, *beforeBinary, self), *endpointList)
+	if o.distance > 0 && o.relayPort == "" && (slices.ContainsFunc(o.endpoints, func(e endpoint) bool { return !e.isHoldfast }) || slices.ContainsFunc(o.classes, func(c class) bool { return c.withReplicas })) {
+		return o, errors.New("-distance needs -endpoints of holdfast only, and -classes without replicas")
+	}
 	return o, err
 }
 
@@ -132,13 +141,16 @@ func runBench(ctx context.Context, o options) error {
 	if o.floorPort != "" {
 		return serveFloor(o.floorPort)
 	}
+	if o.relayPort != "" {
+		return serveRelay(ctx, o.relayPort, o.relayAddrPath, o.distance)
+	}
 	for _, m := range o.skipped {
 		fmt.Fprintln(os.Stderr, "bench:", m)
 	}
 	if err := tuneProcess(); err != nil {
 		return err
 	}
-	bed, err := newTestbed(ctx, o.server, o.classes)
+	bed, err := newTestbed(ctx, o.server, o.classes, o.distance)
 	if err != nil {
 		return err
 	}
@@ -284,6 +296,9 @@ func (r *report) writeHeader(w io.Writer, o options) {
 		r.When.Format(time.DateTime), r.Kernel, r.Cores, r.Window, r.Rounds, o.estimatedDuration().Round(time.Second))
 	fmt.Fprintf(w, "CPU time: from each process's CPU clock during the measurement window.\n"+
 		"cores: CPU usage in that window. A generator near 1 is the bottleneck. foreign: processes outside the benchmark.\n")
+	if o.distance > 0 {
+		fmt.Fprintf(w, "a relay delays the master's replies by %v\n", o.distance)
+	}
 	fmt.Fprintf(w, "redis: %s\n", r.Versions["redis"])
 	for _, e := range o.endpoints {
 		if v, ok := r.Versions[e.name]; ok {

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"math"
+	"slices"
 )
 
 // maxForeignCores is the foreign load at which a run no longer counts for throughput and latency
@@ -82,7 +83,7 @@ var targets = []target{
 // targetTable compares the results with the targets.
 func (r *report) targetTable() table {
 	t := table{title: "Targets", header: []string{"target", "result", "met?"}}
-	for _, tgt := range targets {
+	for _, tgt := range slices.Concat(targets, r.beforeTargets()) {
 		result, met := r.evaluate(tgt)
 		t.rows = append(t.rows, []string{tgt.String(), result, met})
 	}

@@ -34,7 +34,7 @@ type testbed struct {
 
 // newTestbed starts Redis and Sentinel, waits until both reply, and stores the data for the
 // selected classes.
-func newTestbed(ctx context.Context, server string, selected []class) (*testbed, error) {
+func newTestbed(ctx context.Context, server string, selected []class, distance time.Duration) (*testbed, error) {
 	dir, err := os.MkdirTemp("", "holdfast-bench-")
 	if err != nil {
 		return nil, err
@@ -48,8 +48,12 @@ func newTestbed(ctx context.Context, server string, selected []class) (*testbed,
 			err = bed.startReplica(ctx, server, i)
 		}
 	}
+	masterPort := bed.redisPort
+	if err == nil && distance > 0 {
+		masterPort, err = bed.startRelay(ctx, distance)
+	}
 	if err == nil {
-		err = bed.startSentinel(ctx, server)
+		err = bed.startSentinel(ctx, server, masterPort)
 	}
 	if err == nil {
 		err = bed.seedData(selected)
@@ -110,7 +114,7 @@ func (bed *testbed) startReplica(ctx context.Context, server string, i int) erro
 
 // startSentinel uses a long down-after-milliseconds, so that a saturated Redis does not trigger a
 // failover.
-func (bed *testbed) startSentinel(ctx context.Context, server string) error {
+func (bed *testbed) startSentinel(ctx context.Context, server string, masterPort int) error {
 	var err error
 	if bed.sentinelPort, err = redistest.FreePort(); err != nil {
 		return err
@@ -120,7 +124,7 @@ port %d
 dir %s
 sentinel monitor %s 127.0.0.1 %d 1
 sentinel down-after-milliseconds %s 60000
-`, bed.sentinelPort, bed.dir, masterName, bed.redisPort, masterName)
+`, bed.sentinelPort, bed.dir, masterName, masterPort, masterName)
 	if err != nil {
 		return err
 	}
@@ -129,7 +133,7 @@ sentinel down-after-milliseconds %s 60000
 		return err
 	}
 	request := encode("SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
-	address := encode("127.0.0.1", fmt.Sprint(bed.redisPort))
+	address := encode("127.0.0.1", fmt.Sprint(masterPort))
 	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: bed.sentinelPort}, time.Second, request, address) })
 }
 
