@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 )
@@ -16,6 +17,7 @@ type silence struct {
 	heardAt   instant       // when the master last sent anything
 	askedAt   instant       // the first command since then; zero if there was none
 	roundTrip time.Duration // smoothed; it includes the time that commands queue at a loaded master
+	distance  time.Duration // the least round trip of late, which excludes that time
 
 	// anyAskedAt is askedAt for all loops, so that each need not lose a write of its own. Busy loops
 	// do not set it: they would contend for it, and have commands in flight anyway.
@@ -32,6 +34,7 @@ func (si *silence) threshold() time.Duration { return max(minOverdue, 2*si.round
 // not hide the next.
 func (si *silence) recordRoundTrip(sample time.Duration) {
 	si.roundTrip += (min(sample, 2*si.threshold()) - si.roundTrip) / 8
+	si.distance = min(sample, si.distance+max(si.distance, minOverdue/2)/8) // it rises, because the next master may be farther away
 }
 
 // recordAsked records a command that a healthy master answers at once.
@@ -53,8 +56,11 @@ func (si *silence) recordHeard(now instant) {
 	}
 }
 
-// isIdle reports whether the master has sent nothing for the threshold, asked or not.
-func (si *silence) isIdle(now instant) bool { return now.Sub(si.heardAt) > si.threshold() }
+// isIdle reports whether a pause in the commands has followed the master's last reply. The length of
+// a pause does not depend on the load, or a few slow replies would turn the check off.
+func (si *silence) isIdle(now instant) bool {
+	return cmp.Or(si.askedAt, now).Sub(si.heardAt) > max(minOverdue, 2*si.distance)
+}
 
 // isOverdue reports whether the master has sent nothing for the threshold, although it was asked.
 func (si *silence) isOverdue(now instant) bool {

@@ -22,7 +22,7 @@ func (si *silence) period() uint8 { return si.releases<<1 | 1 }
 // defersWrites reports whether the session's writes should wait for the master to answer.
 func (l *loop) defersWrites(s *session) bool {
 	switch si := &s.backend.silence; {
-	case !si.isIdle(l.now), s.listener.cfg.CheckMaster != config.CheckIdle && !si.isOverdue(l.now):
+	case !si.isOverdue(l.now) && (s.listener.cfg.CheckMaster != config.CheckIdle || !si.isIdle(l.now)):
 		return false
 	case s.isWriteReleased(): // or a slow loop could starve it
 		return false

@@ -15,7 +15,10 @@ func withIdleCheck(cfg *config.Config) { cfg.Listeners[0].CheckMaster = config.C
 func (env *testEnv) awaitIdleMaster() {
 	for _, l := range env.proxy.loops {
 		eventually(env.t, "the master to be idle", func() (idle bool) {
-			env.runOnLoop(l, func(l *loop) { idle = l.backends[0].silence.isIdle(l.now) })
+			env.runOnLoop(l, func(l *loop) {
+				si := &l.backends[0].silence
+				idle = si.isIdle(l.now) || si.isOverdue(l.now)
+			})
 			return idle
 		})
 	}

@@ -57,6 +57,25 @@ func TestWritesStopAtSilentMaster(t *testing.T) {
 	}
 }
 
+func TestSlowRepliesDoNotEndIdleChecks(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialMany(1)[0]
+		for range 8 {
+			s.first.Freeze()
+			c.send("PING")
+			s.net.Sleep(30 * ms)
+			s.first.Thaw()
+			c.expect(replyPong)
+		}
+		s.first.Freeze()
+		s.net.Sleep(writeGap)
+		c.send("INCR n")
+		s.fenceMaster()
+		s.finishFailover()
+		c.expect(intReply(1))
+	}, withListener("check_master: idle"))
+}
+
 func TestEveryKindOfWriteWaitsForSilentMaster(t *testing.T) {
 	for name, commands := range map[string][]string{
 		"large":       {"SET k " + strings.Repeat("v", 300<<10)},

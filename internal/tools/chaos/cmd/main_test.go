@@ -14,8 +14,8 @@ func TestSelectedFaults(t *testing.T) {
 		faults, endpoint string
 		want             int // number of faults; 0 means an error
 	}{
-		{"all", "holdfast", len(chaos.Faults) - 22},
-		{"all", "haproxy", len(chaos.Faults) - 30},
+		{"all", "holdfast", len(chaos.Faults) - 30},
+		{"all", "haproxy", len(chaos.Faults) - 38},
 		{"large", "holdfast", 1},
 		{"f1", "holdfast", 1},
 		{"kill-*,switchovers", "holdfast", 10},
