@@ -110,6 +110,7 @@ deps:
 		/usr/include/hiredis/hiredis.h:libhiredis-dev '/etc/php/*/mods-available/redis.ini:php-redis' \
 		/usr/lib/python3/dist-packages/redis:python3-redis '/usr/share/rubygems-integration/all/gems/redis-*:ruby-redis' \
 		sidekiq:ruby-sidekiq /usr/lib/python3/dist-packages/celery:python3-celery /usr/lib/python3/dist-packages/rq:python3-rq \
+		/usr/lib/python3/dist-packages/django_redis:python3-django-redis /usr/lib/python3/dist-packages/gunicorn:python3-gunicorn \
 		strace:strace systemd-analyze:systemd
 	if ! internal/testkit/redistest/fetch.sh; then
 		echo "some servers could not be downloaded; tests will use only the available ones"

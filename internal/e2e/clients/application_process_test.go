@@ -43,7 +43,12 @@ const python = "/usr/bin/python3 -B"
 func requireApplications(t *testing.T) {
 	t.Helper()
 	redistest.RequirePrograms(t, "sidekiq", "node")
-	for _, dir := range []string{"node/node_modules/bullmq", "/usr/lib/python3/dist-packages/celery", "/usr/lib/python3/dist-packages/rq"} {
+	requireInstalled(t, "node/node_modules/bullmq", "/usr/lib/python3/dist-packages/celery", "/usr/lib/python3/dist-packages/rq")
+}
+
+func requireInstalled(t *testing.T, dirs ...string) {
+	t.Helper()
+	for _, dir := range dirs {
 		if _, err := os.Stat(dir); err != nil {
 			redistest.SkipOrFail(t, err.Error()+"; run make deps")
 		}
@@ -96,24 +101,31 @@ func startApplication(t *testing.T, spec applicationSpec, goProgram string, addr
 		if i == 0 {
 			cmd.Stdin = jobs
 		}
-		p, err := rig.StartProcess(nil, cmd)
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if p.Alive() {
-				_ = syscall.Kill(-p.Pid(), syscall.SIGKILL) // its process group: Celery and rq fork
-			}
-			<-p.Done()
-			if t.Failed() {
-				t.Logf("output of %s:\n%s", command, p.Tail())
-			}
-		})
+		p := startProcessGroup(t, cmd)
 		if i > 0 || spec.workers == nil {
 			a.workerProcs = append(a.workerProcs, p)
 		}
 	}
 	return a
+}
+
+// startProcessGroup starts cmd, and kills it and its children at the end of the test.
+func startProcessGroup(t *testing.T, cmd *exec.Cmd) *rig.Process {
+	t.Helper()
+	p, err := rig.StartProcess(nil, cmd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if p.Alive() {
+			_ = syscall.Kill(-p.Pid(), syscall.SIGKILL)
+		}
+		<-p.Done()
+		if t.Failed() {
+			t.Logf("output of %s:\n%s", cmd, p.Tail())
+		}
+	})
+	return p
 }
 
 func newPipe(t *testing.T) (r, w *os.File) {
@@ -252,11 +264,19 @@ func (a *application) finish() {
 		}
 		return nil
 	})
+	a.expectDocumented("Applications")
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.t.Logf("%s %s: %d done, %d again, %d errors, %d lost in a pop", a.name, a.version, len(a.done), a.repeats(), len(a.errors), len(a.pending()))
+}
+
+// expectDocumented checks that a section of docs/compatibility.md names the version that has run.
+func (a *application) expectDocumented(section string) {
+	a.t.Helper()
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	row := fmt.Sprintf("| %s %s |", a.name, a.version)
-	if !strings.Contains(compatibilitySection(a.t, "Applications"), row) && (!a.systemInstalled || os.Getenv("CI") == "true") {
+	if !strings.Contains(compatibilitySection(a.t, section), row) && (!a.systemInstalled || os.Getenv("CI") == "true") {
 		a.t.Errorf("docs/compatibility.md has no row %q", row)
 	}
 }

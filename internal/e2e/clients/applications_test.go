@@ -73,18 +73,7 @@ func testApplications(t *testing.T, unreplicated time.Duration) {
 	}
 
 	step("start", func() error { return nil })
-	step("switchover", func() error {
-		old, err := c.Master(t.Context())
-		if err != nil {
-			return err
-		}
-		out, err := h.RunCommand(t.Context(), "switchover", "mymaster")
-		t.Log(out)
-		if err == nil {
-			_, err = c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
-		}
-		return err
-	})
+	step("switchover", func() error { switchOver(t, c, h); return nil })
 	step("reload", func() error {
 		_, err := h.RunCommand(t.Context(), "reload")
 		return err
@@ -111,6 +100,19 @@ func testApplications(t *testing.T, unreplicated time.Duration) {
 	for _, a := range apps {
 		a.finish()
 	}
+}
+
+// switchOver runs holdfast switchover and returns the new master.
+func switchOver(t *testing.T, c *redistest.Cluster, h *rig.Holdfast) *redistest.Node {
+	t.Helper()
+	old, err := c.Master(t.Context())
+	must(t, err)
+	out, err := h.RunCommand(t.Context(), "switchover", "mymaster")
+	t.Log(out)
+	must(t, err)
+	master, err := c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
+	must(t, err)
+	return master
 }
 
 // crashMaster makes the master's last writes miss the replicas, and its last commands go

@@ -291,3 +291,10 @@ func build(t *testing.T, argv ...string) string {
 	}
 	return file
 }
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

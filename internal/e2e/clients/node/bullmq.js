@@ -1,12 +1,8 @@
 // BullMQ for applications_test.go: a producer and a worker.
-import { writeSync } from "node:fs";
-import { createRequire } from "node:module";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
-
-/** @type {(kind: string, text: unknown) => number} */
-const report = (kind, text) => writeSync(3, `${kind} ${text}\n`);
+import { report, reportVersion } from "./report.js";
 
 const [host, port] = process.env.ACKNOWLEDGE.split(":");
 const connection = { host, port: Number(port) };
@@ -23,7 +19,7 @@ new Worker(
 );
 
 const queue = new Queue("jobs", { connection });
-report("version", createRequire(import.meta.url)("bullmq/package.json").version);
+reportVersion("bullmq");
 for await (const number of createInterface({ input: process.stdin })) {
   try {
     await queue.add("job", number);
