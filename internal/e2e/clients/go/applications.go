@@ -25,7 +25,7 @@ func emit(kind, format string, args ...any) {
 	fmt.Fprintln(reports(), kind, fmt.Sprintf(format, args...))
 }
 
-// readTimeout is twice holdfast's default max_wait.
+// readTimeout exceeds holdfast's default max_wait.
 const readTimeout = time.Minute
 
 // repeat calls step forever. It reports errors.
