@@ -30,6 +30,9 @@ func (l *loop) tryAttach(s *session) {
 	if !backend.priority.isOver(l.now) {
 		req.priority = backend.priority // only sessions with reconnect priority get here
 		req.priority.add()
+		if req.subscribes = s.state.Subscribed(); req.subscribes {
+			req.priority.subscribing.Add(1)
+		}
 	}
 	s.wait.dialSeq++
 	req.seq = s.wait.dialSeq
@@ -113,7 +116,9 @@ func (l *loop) attachTo(s *session, u *upstream) bool {
 	case u.isShared() || u.stateVersion != s.state.Version():
 		return false
 	}
-	s.upstream = u
+	if s.upstream = u; s.extra != nil {
+		s.extra.subscribedOn, s.extra.gap = nil, nil
+	}
 	l.setPhase(s, phaseAttached)
 	if u.isShared() {
 		u.shared.addMember(s)
@@ -212,7 +217,7 @@ func (l *loop) onExclusiveDialed(req dialRequest, c *connect.Conn, err error) {
 	case c.LoginRequired && s.auth.access == accessOpen && l.onLoginRevoked(s):
 	case c.LoginRequired && s.state.RESP3(): // the node has refused the HELLO that the client has a reply to
 		l.closeAfterFlush(s, closeLoginRefused)
-	case l.closeIfSameMaster(s, req.view):
+	case l.closeIfMissedMessages(req):
 	default:
 		l.attachExclusive(req, c)
 	}

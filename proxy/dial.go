@@ -31,6 +31,8 @@ type dialRequest struct {
 	ctx          context.Context    // cancelled when the View is superseded
 	spec         connect.Spec       // enqueueDial completes it
 	priority     *priorityReconnect // the priority reconnect that this dial is part of, or nil
+	subscribes   bool               // it counts in priority.subscribing
+	tooLate      bool               // the result of isBackTooLate when the dial ended
 	stateVersion uint32             // version of the session state that the steps replay
 	seq          uint32             // the dialSeq of the session or control connection; the request is stale once that changes
 }
@@ -110,6 +112,9 @@ func (l *loop) startQueuedDials() {
 			req.pool.dialing = false
 			l.retryWaiters(req.pool)
 		case req.session != nil && !req.stillWanted():
+			if req.subscribes {
+				l.subscribingDone(req.priority)
+			}
 			l.priorityReconnectDone(req.priority, req.backend.master)
 		case !l.reserveFD(req):
 			l.activeDials++
@@ -130,9 +135,23 @@ func (l *loop) runDial(req dialRequest) {
 	}
 }
 
-// onDialed dispatches the result of runDial, and closes the connection if it is no longer needed.
+// onDialed handles the result of runDial.
 func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 	l.activeDials--
+	req.tooLate = req.session != nil && l.isBackTooLate(req.session, req.view)
+	if req.subscribes {
+		l.subscribingDone(req.priority)
+	}
+	if err == nil && req.awaitsSubscribers(l.now) {
+		l.earlyDials = append(l.earlyDials, earlyDial{req, c})
+	} else {
+		l.finishDial(req, c, err)
+	}
+	l.startQueuedDials()
+}
+
+// finishDial dispatches the result of a dial, and closes the connection if it is no longer needed.
+func (l *loop) finishDial(req dialRequest, c *connect.Conn, err error) {
 	switch req.role {
 	case roleReplica:
 		l.onReplicaDialed(req, c, err)
@@ -150,7 +169,6 @@ func (l *loop) onDialed(req dialRequest, c *connect.Conn, err error) {
 	if err != errFDLimit {
 		l.proxy.fds.dialing.Add(-1)
 	}
-	l.startQueuedDials()
 }
 
 // onDialError handles a failed dial. The session goes back to waiting, or is closed if the error is

@@ -75,6 +75,8 @@ func droppedFields(s *session) []any {
 		&s.closure.drain, &s.editExtras().movingSentAt, &s.editExtras().quiesceStartedAt, &s.editExtras().shadowVersion, &s.editExtras().catchUpSent,
 		// The receiver queries the master's offset before the next replica read.
 		&s.readPos,
+		// The receiver starts it again from its own View.
+		&s.editExtras().gap,
 		// One latency sample is lost.
 		&s.stopwatch.answered, &s.stopwatch.timedSeq, &s.stopwatch.startedAt, &s.stopwatch.sentAt, &s.timedCommand,
 	}

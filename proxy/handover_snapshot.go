@@ -80,7 +80,7 @@ func (s *session) isQuiescent() bool {
 
 // isQuiescent is like session.isQuiescent, for an exclusive upstream.
 func (u *upstream) isQuiescent() bool {
-	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.nodeClosed && !u.writeShutdown && !u.helloPending && !u.staleMaster
+	return u.usable() && u.writeErr == 0 && u.streamMode == streamNone && u.replacement == nil && !u.nodeClosed && !u.writeShutdown && !u.helloPending && !u.staleMaster && u.abandonedReplies == 0
 }
 
 // detachSession removes a quiescent session from the loop and returns its snapshot. Its descriptors
@@ -296,8 +296,8 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	s.lendLogin()
 	if snap.Upstream != nil {
 		l.restoreUpstream(s, files[1], snap.Upstream, pending)
-	} else {
-		s.pending = pending
+	} else if s.pending = pending; s.state.Subscribed() && !lostUpstream {
+		s.editExtras().gap = &subscriptionGap{view: s.backend.view, inReload: s.backend.view.Serving() && l.proxy.overlaps.Load() > 0}
 	}
 	if len(lis.networks()) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
 		l.closeSession(s, closeDenied)

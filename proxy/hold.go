@@ -132,8 +132,8 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 		l.closeSession(s, closeTunnelLost)
 		return
 	}
-	keepsUpstream := s.pending == nil && (s.wait.reason == waitReplicas || s.wait.reason == waitMaster && s.state.Subscribed()) // its master may serve again
-	if s.phase == phaseAttached && !keepsUpstream {
+	keepsUpstream := s.pending == nil && s.wait.reason == waitReplicas
+	if s.phase == phaseAttached && !keepsUpstream && !l.keepSubscription(s) {
 		// Recover the commands in flight as if the connection were lost. A partly written command
 		// has certainly not been executed.
 		l.leaveUpstream(s)

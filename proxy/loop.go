@@ -57,6 +57,7 @@ type loop struct {
 	sharedDials    fifo[dialRequest] // queued dials that are not for one session; started first
 	exclusiveDials fifo[dialRequest] // queued dials for exclusive upstreams
 	activeDials    int               // number of running runDial goroutines
+	earlyDials     []earlyDial
 
 	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer
@@ -149,7 +150,7 @@ func (l *loop) post(task func(*loop)) bool {
 func (l *loop) run() {
 	defer l.shutdown()
 	l.signal() // the first round starts the offset queries
-	for !l.draining || l.numSessions+len(l.relays) > 0 || l.activeDials > 0 {
+	for !l.draining || l.numSessions+len(l.relays) > 0 || l.activeDials+len(l.earlyDials) > 0 {
 		l.handleEvents(l.poller.Wait(len(l.ready) == 0 && len(l.readQueue) == 0))
 		if len(l.flushQueue) > 0 {
 			l.handleEvents(l.poller.Wait(false)) // batch commands that arrived in the meantime into the same write

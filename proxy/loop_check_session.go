@@ -49,7 +49,7 @@ func (l *loop) checkPhase(s *session) error {
 		return errors.New("phase: exactly the attached sessions must have an upstream")
 	case s.closure.closing && s.phase != phaseIdle:
 		return errors.New("phase: a closing session has an upstream or waits for one")
-	case s.phase == phaseDialing && l.activeDials == 0:
+	case s.phase == phaseDialing && l.activeDials+len(l.earlyDials) == 0:
 		return errors.New("phase: the session is dialing, but no dial is in progress")
 	case u == nil:
 	case !l.ownsUpstream(u) || u.backend != s.backend:

@@ -15,6 +15,7 @@ const tickInterval = 20 * time.Millisecond
 // tick checks all timeouts.
 func (l *loop) tick() {
 	l.nextTickAt = 0
+	l.finishEarlyDials()
 	if l.draining && l.now > l.drainDeadline {
 		l.closeAll()
 		return
@@ -45,7 +46,7 @@ func (l *loop) tickDelay() (delay time.Duration, ok bool) {
 			soon = soon || acks.requestInFlight() || len(acks.sessions) > 0 || acks.shouldPoll(l.now)
 		}
 	}
-	if soon {
+	if soon || len(l.earlyDials) > 0 {
 		return tickInterval, true
 	}
 	if len(l.watched) > 0 {

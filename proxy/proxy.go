@@ -78,6 +78,7 @@ type viewSource interface {
 	DownAfter() time.Duration
 	Doubt(v *sentinel.View, reason string)
 	VerifiedSince(v *sentinel.View, after time.Time) bool
+	Unchanged(addr string, from, to time.Time) bool
 	HadStream(id, before uint64) bool
 	MasterVersion() node.Version
 	LastServing() *sentinel.MasterStats
@@ -99,11 +100,12 @@ type master struct {
 	restarts   *connect.RestartCheck // nil unless role is master
 	borrowed   *borrowed.Access      // see lendLogin
 	cursors    cursorTable
-	keys       *replication.KeyTable // nil unless a listener needs it for reads from replicas
-	redisLogin config.Login          // of that listener, or else the tracker's
-	users      *acl.Watcher          // nil unless a listener has reads: replicas; see watchUsers
-	waiting    atomic.Int64          // clients waiting for an upstream
-	inFailover atomic.Bool           // set by watchViews from the end of a serving View until no client is waiting
+	keys       *replication.KeyTable         // nil unless a listener needs it for reads from replicas
+	redisLogin config.Login                  // of that listener, or else the tracker's
+	users      *acl.Watcher                  // nil unless a listener has reads: replicas; see watchUsers
+	waiting    atomic.Int64                  // clients waiting for an upstream
+	lastUsed   atomic.Pointer[sentinel.View] // the newest View under which a client's command was written, or nil
+	inFailover atomic.Bool                   // set by watchViews from the end of a serving View until no client is waiting
 
 	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
 	outageSince     atomic.Int64                // an instant, or 0; set by watchOutages, for a handover

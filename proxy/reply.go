@@ -23,6 +23,8 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 		return true
 	case streamDiscard:
 		switch p := s.pending; {
+		case u.abandonedReplies > 0:
+			u.abandonedReplies--
 		case p == nil || p.Current() == nil:
 		case p.HasRetries():
 			p.SkipReply(nil, s.backend.master.server.Table(), s.state.InMulti())
@@ -38,6 +40,10 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 		}
 		if isPush, deliver := u.handlePush(frame); isPush {
 			return deliver
+		}
+		if u.abandonedReplies > 0 {
+			u.abandonedReplies--
+			return false
 		}
 	case streamReply, streamSuppressed:
 		frame = nil

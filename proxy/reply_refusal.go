@@ -36,6 +36,15 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 	if refusal == command.RefusalNone || refusal == command.RefusalReadOnly && backend.master.role == config.RoleReplica || e.AllowsCustomErrors(s.pending.CurrentCommand(), backend.master.server.Table()) {
 		return false
 	}
+	if refusal == command.RefusalNoReplicas && s.state.Subscribed() { // it must keep its upstream
+		switch serving := backend.master.tracker.View().Serving(); {
+		case serving && !s.canRetryAll():
+			return false
+		case !serving && s.canRetryAll(): // this master may serve again
+			s.pending.MarkForRetry()
+			return true
+		}
+	}
 	if refusal == command.RefusalNoReplicas && backend.master.tracker.View().Serving() {
 		// From an established master this is an ordinary error. A new master may still be waiting
 		// for its replicas.

@@ -111,6 +111,7 @@ type extraState struct {
 	redirectID uint64        // the client that receives its invalidations (CLIENT TRACKING REDIRECT)
 
 	subscribedOn *snapshot.Master // the master that a subscriber without an upstream has lost, or nil
+	gap          *subscriptionGap // set while a subscriber has no upstream
 
 	holdClock *holdClock // nil unless an unanswered command has been held
 

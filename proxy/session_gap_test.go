@@ -106,3 +106,29 @@ func TestExpiredPingKeepsSubscription(t *testing.T) {
 	c.expect(array(bulk("message"), bulk("ch"), bulk("x")))
 	c.doExpect(array(bulk("pong"), bulk("")), "PING")
 }
+
+func TestLateRepliesToExpiredCommandsKeepSubscription(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = 0 })
+	env.doOnNode(node, "SET", "large", strings.Repeat("x", 1<<20))
+	c := env.dial()
+	c.doExpectPrefix("%", "HELLO", "3")
+	c.doExpectPrefix(">", "SUBSCRIBE", "ch")
+	must(t, node.Freeze())
+	c.send(encodePipeline("GET large", "PING"))
+	eventually(t, "the commands to be sent", func() (sent bool) {
+		env.proxy.forEachSession(func(_ *loop, s *session) { sent = s.pending.CurrentFullySent() })
+		return sent
+	})
+	env.fenceMaster()
+	c.sendCommand("PING")
+	for range 3 {
+		c.expectPrefix("-MASTERDOWN ")
+	}
+	must(t, node.Thaw())
+	env.doOnNode(node, "PUBLISH", "ch", "x")
+	c.expect(">3\r\n" + bulk("message") + bulk("ch") + bulk("x"))
+	env.abortFailover()
+	env.waitForServingView(node.Addr)
+	c.doExpect(bulk("next"), "ECHO", "next")
+}

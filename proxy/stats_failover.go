@@ -53,6 +53,7 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 			m.inFailover.Store(true)
 		}
 		priority := &priorityReconnect{startedAt: readClock()}
+		priority.subscribing.Store(int32(len(p.loops)))
 		priority.remaining.Store(int32(len(p.loops)))
 		for _, l := range p.loops {
 			l.post(func(l *loop) { l.onView(m.index, v, priority) })

@@ -33,7 +33,10 @@ type upstream struct {
 	replacement []byte     // sent to the client in place of the current reply
 	streamMode  streamMode // how the rest of the current reply is handled
 
+	abandonedReplies int // the next replies are for commands that have expired; see keepSubscription
+
 	state          upstreamState
+	openedAt       instant       // when the loop got it
 	closedAt       instant       // when the node closed it; see upstreamClosedByNode
 	lastReadAt     instant       // when the node last sent anything
 	lastProgressAt instant       // when the first command was written after an idle period or, except with roleExclusive, the last reply arrived
@@ -41,6 +44,7 @@ type upstream struct {
 
 	writeBlocked   bool // the socket's send buffer is full
 	throttled      bool // reading has stopped because the client is slow
+	backlogged     bool // it was throttled, and has not been read to the end since
 	readPending    bool // there may be unread bytes
 	writeShutdown  bool // holdfast has closed its write side
 	nodeClosed     bool // the node has closed its side
@@ -140,7 +144,7 @@ const tcpUserTimeout = time.Minute
 
 // addUpstream takes over a connection. It sets c.FD to -1, and closes it if there is an error.
 func (l *loop) addUpstream(role upstreamRole, backend *backend, v *sentinel.View, c *connect.Conn) (*upstream, error) {
-	u := &upstream{role: role, backend: backend, view: v, fd: c.FD, id: c.ID, tls: c.TLS, roleVerified: c.RoleVerified, tainted: c.NodeBusy}
+	u := &upstream{role: role, backend: backend, view: v, openedAt: l.now, fd: c.FD, id: c.ID, tls: c.TLS, roleVerified: c.RoleVerified, tainted: c.NodeBusy}
 	c.FD = -1
 	if _, err := l.registerFD(u.fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(u.fd)

@@ -241,3 +241,16 @@ func TestUpstreamsSetTCPUserTimeout(t *testing.T) {
 		t.Error("no upstream was found")
 	}
 }
+
+// A second Sentinel's promotion changes nothing but the node's command statistics.
+func TestClientSurvivesRepeatedPromotion(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr)
+	c := env.dial()
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(node, 1)
+	env.doOnNode(node, "SLAVEOF", "NO", "ONE")
+	env.doOnNode(node, "CLIENT", "KILL", "TYPE", "normal")
+	env.doOnNode(node, "RPUSH", "queue", "x")
+	c.expect(array(bulk("queue"), bulk("x")))
+}

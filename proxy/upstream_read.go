@@ -35,13 +35,14 @@ func (l *loop) readUpstream(u *upstream) {
 	for l.ownsUpstream(u) && u.state < upstreamClosedByNode {
 		u.throttled = l.shouldThrottle(u)
 		if u.throttled {
+			u.backlogged = true
 			return
 		}
 		start := copy(l.buf, u.in)
 		n, full, errno := l.readFrom(u.fd, u.tls, l.buf[start:])
 		switch {
 		case errno == syscall.EAGAIN && u.writeErr == 0:
-			u.readPending = false
+			u.readPending, u.backlogged = false, false
 			return
 		case errno == syscall.EAGAIN:
 			l.onUpstreamClosed(u, u.writeErr)
@@ -54,6 +55,7 @@ func (l *loop) readUpstream(u *upstream) {
 			l.checkSlowReply(u)
 		}
 		u.in, u.lastReadAt, u.readPending = u.in[:0], l.now, full || u.nodeClosed
+		u.backlogged = u.backlogged && u.readPending
 		if u.isExclusive() {
 			u.in = l.buffers.put(u.in) // it rarely needs the buffer again
 		}
@@ -265,6 +267,8 @@ func (l *loop) chooseStreamMode(u *upstream, partial []byte) streamMode {
 	p := u.session.pending
 	isPush, _ := u.handlePush(partial)
 	switch {
+	case !isPush && u.abandonedReplies > 0:
+		return streamDiscard
 	case isPush, u.hasUnknownState():
 		return streamPush
 	case !p.HasRetries() && (p == nil || !p.CurrentFullySent()):

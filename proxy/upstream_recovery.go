@@ -122,6 +122,8 @@ func (l *loop) recoverSession(s *session) closeReason {
 		return closeStateLost
 	case s.subscribesOnReplica():
 		return closeMissedMessages
+	case s.leavesMessagesUnread():
+		return closeMissedMessages
 	}
 	l.recordLostSubscription(s)
 	s.state.MarkDisconnected()
@@ -173,8 +175,8 @@ func (l *loop) rebuildPending(s *session) {
 
 // If a node closes an exclusive upstream, either the node is failing or the close is aimed at this
 // client: an administrator killed it, or it exceeded a limit or a timeout. The tracker probes the
-// master to find out. If it is the same process and still a master, the client is closed, as it
-// would be on a direct connection.
+// master to find out. If it is the same process, still a master, and no Sentinel has reconfigured it,
+// the client is closed, as it would be on a direct connection.
 
 const reasonClosedByNode = "connection closed by the server"
 
@@ -212,16 +214,21 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 	l.closeOrReconnect(u)
 }
 
+// maxCloseDelay is how long a partition can hide that a node has closed a connection. TCP gives the
+// connection up before that.
+const maxCloseDelay = 2 * tcpUserTimeout
+
 // closeOrReconnect handles a client whose upstream the node has closed: it either closes the client
 // or moves it to a new upstream. It is called on every tick until the outcome is known.
 func (l *loop) closeOrReconnect(u *upstream) {
 	s, tracker := u.session, u.backend.master.tracker
 	stats := tracker.LastServing()
 	unverifiable := stats != nil && stats.LoginRefused
+	verified := tracker.VerifiedSince(u.view, u.closedAt.Time())
 	switch {
-	case tracker.VerifiedSince(u.view, u.closedAt.Time()):
+	case verified && tracker.Unchanged(u.view.Master, max(u.openedAt, u.closedAt.Add(-maxCloseDelay)).Time(), u.closedAt.Time()):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
-	case tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout && !unverifiable:
+	case !verified && tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout && !unverifiable:
 		tracker.Doubt(u.view, reasonClosedByNode)
 		l.wake(s)
 	default: // the master has changed, is not responding, or refuses the probes

@@ -36,6 +36,9 @@ func (l *loop) submit(u *upstream, b []byte) (n int, ok bool) {
 		u.setState(upstreamSuspended) // onView will follow
 		return 0, false
 	}
+	if u.isShared() || u.isExclusive() {
+		u.backend.master.recordUse(u.view)
+	}
 	var errno syscall.Errno
 	if u.tls != nil {
 		n, u.writeBlocked, errno = u.tls.WriteRecord(u.fd, b, &l.tlsBuf)

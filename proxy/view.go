@@ -17,8 +17,14 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	backend := l.backends[masterIndex]
 	old := backend.view
 	if v.Seq <= old.Seq {
+		l.subscribingDone(priority)
 		l.priorityReconnectDone(priority, backend.master)
 		return
+	}
+	for s := range l.sessionsOf(backend) {
+		if v.Serving() && s.state.Subscribed() && !s.subscribesOnReplica() {
+			l.readLastMessages(s)
+		}
 	}
 	backend.cancel() // cancel the dials for the previous View
 	backend.ctx, backend.cancel = context.WithCancel(context.Background())
@@ -37,6 +43,7 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	l.applyViewToShared(backend, v)
 	l.abortAuthProbe(backend)
 	l.applyViewToSessions(backend, old, v, true)
+	l.subscribingDone(priority)
 	l.priorityReconnectDone(priority, backend.master)
 	l.applyViewToSessions(backend, old, v, false)
 }
@@ -86,6 +93,9 @@ func (l *loop) applyViewToSessions(backend *backend, old, v *sentinel.View, prio
 			continue
 		}
 		l.wake(s)
+		if v.Serving() && s.state.Subscribed() {
+			s.wait.retry.until = 0 // the other clients wait only for subscribers that dial now
+		}
 		switch {
 		case l.closeIfNoReplica(s), l.closeIfGap(s, old, v):
 		case s.upstream != nil && s.in.peerClosed && s.hasUnsentInput() && !old.Serving() && v.Serving() && s.extras().protocolErr == nil:

@@ -85,6 +85,7 @@ func newGroup(s config.Sentinel, f config.Failover, masters map[string]config.Lo
 		p := prober{nodes: g.nodes, login: login, timeout: opts.Timeout, borrowed: new(borrowed.Access)}
 		resolved := func(ctx context.Context, result machine.Probe) machine.Probe {
 			addr := result.Addr
+			g.trackers[name].reconfigurations.record(result)
 			result.MasterAddr = resolver.CachedAddr(result.Master)
 			lookupCtx, cancel := context.WithTimeout(ctx, resolve.RefreshWait) // shared by all names; late results appear in the next probe
 			defer cancel()

@@ -28,7 +28,7 @@ type prober struct {
 }
 
 // probeSections are the sections of INFO that a probe reads.
-var probeSections = []string{"server", "replication", "persistence", "keyspace"}
+var probeSections = []string{"server", "replication", "persistence", "keyspace", "commandstats"}
 
 // withConn connects to a node and calls do, all within the timeout.
 func (p prober) withConn(ctx context.Context, addr string, do func(*node.Conn) error) error {

@@ -26,6 +26,8 @@ type Tracker struct {
 	// probeNode is probe without borrowing. The table of nodes must show where holdfast's own login works.
 	probeNode func(ctx context.Context, addr string) machine.Probe
 
+	reconfigurations reconfigurations
+
 	hasPendingEvents func() bool   // reports whether a Sentinel has sent data that run has not processed
 	sentinelTLSError func() string // see Group.sentinelTLSError; may be nil
 	catchUpTimeouts  atomic.Uint64

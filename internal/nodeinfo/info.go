@@ -28,6 +28,9 @@ type Info struct {
 	Resources Resources
 	WaitStats string // changes with each WAIT; it needs the section commandstats
 
+	// ReconfigurationStats is like WaitStats for the commands that a Sentinel sends with its CLIENT KILL.
+	ReconfigurationStats string
+
 	History         History
 	HasStream       bool  // History.ID is a valid replication id
 	Offset          int64 // master_repl_offset
@@ -100,6 +103,7 @@ func Parse(fields map[string]string) Info {
 		applied = fields["master_repl_offset"]
 	}
 	i.HasOffset = applied == strconv.FormatInt(i.AppliedOffset(), 10)
+	i.ReconfigurationStats = fields["cmdstat_slaveof"] + fields["cmdstat_replicaof"] + fields["cmdstat_config|rewrite"]
 	i.Loaded = number("rdb_last_load_keys_loaded") > 0
 	i.FailingOver = fields["master_failover_state"] == "waiting-for-sync" || fields["master_failover_state"] == "failover-in-progress"
 	i.HasStream = StreamID(i.History.ID) != 0

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -114,16 +115,54 @@ func (w *world) judgeLostSubscription(c *client, since time.Duration) verdict {
 		})
 	}
 	switch {
-	case lost(func(u *upstream) bool {
+	case c.mayMissMessagesInFailover(since), lost(func(u *upstream) bool {
 		return (u.BrokeAt() > 0 || w.leftReplacedNode(c, u)) && !c.sawPromotionOf(u)
 	}):
 		return correct
 	case lost(c.leftUnidentified):
 		return exemptAs("node-refuses-info")
 	}
-	return knownAs("refused-command-closes-subscriber").when(lost(func(u *upstream) bool {
-		return u.refused && (u.user == c || u.user == nil) || c.expiredAt >= u.ClosedAt()
-	}))
+	return correct.when(lost(c.hadToClose))
+}
+
+// hadToClose reports whether a command of the subscriber has failed in a way that leaves u unusable.
+func (c *client) hadToClose(u *upstream) bool {
+	expired := c.expiredAt >= u.ClosedAt()
+	if !expired && !(u.refused && c.lackedMaster(u.ClosedAt())) {
+		return false
+	}
+	return slices.ContainsFunc(c.w.commands, func(cmd *command) bool {
+		if cmd.client != c || cmd.issuedAt > u.ClosedAt() || cmd.answeredAt > 0 && cmd.answeredAt < u.ClosedAt() {
+			return false
+		}
+		return cmd.tx != nil || cmd.setsState() || cmd.blocks() || cmd.notKept() || cmd.writes() && c.holdfast.couldNotUse(u.node, cmd.issuedAt)
+	})
+}
+
+// mayMissMessagesInFailover reports whether the subscriber has lost a connection that it had not read
+// to the end, or may have got the next one after other clients.
+func (c *client) mayMissMessagesInFailover(since time.Duration) bool {
+	var last *upstream
+	c.w.assignSubscriptions()
+	for _, all := range c.w.subscriberNamed(c.name).subscriptions {
+		for _, s := range all {
+			if u := c.holdfast.bySocket[s.socket]; u != nil && (last == nil || u.openedAt > last.openedAt) {
+				last = u
+			}
+		}
+	}
+	if last == nil || last.BrokeAt() == 0 && !c.w.leftReplacedNode(c, last) {
+		return false
+	}
+	leftAt := cmp.Or(last.ClosedAt(), c.w.net.Now())
+	slow := c.paused || c.resumedAt >= min(since, leftAt) || c.usedLarge && c.complete > 0
+	inReload := len(c.holdfast.processes) > 1 || c.movedAt >= leftAt
+	requeues := c.w.minReplicas > 0 && slices.ContainsFunc(c.w.commands, func(cmd *command) bool {
+		return cmd.client == c && cmd.tx != nil && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.upstream == last })
+	})
+	return slow || inReload || requeues || c.loginRefused(leftAt) || c.process.sim.StalledUntil() > leftAt || c.hadMaster(leftAt, func(m *node) bool {
+		return m != last.node && (c.holdfast.couldNotUse(m, leftAt) || m.wasPaused(leftAt))
+	})
 }
 
 // sawPromotionOf reports whether the client's holdfast knows of a failover to u's node since u opened.
@@ -139,13 +178,7 @@ func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
 		i, _ := slices.BinarySearch(w.kills, u.BrokeAt()-4*w.network.Latency)
 		return u.BrokeAt() > 0 && u.node.term == u.term && i < len(w.kills) && w.kills[i] <= u.BrokeAt()
 	}
-	// A failover has closed it, and holdfast has seen no change of the node afterwards.
-	unnoticed := func(u *upstream) bool {
-		at := u.BrokeAt()
-		late := w.net.Now()-at > longWait || u.node.was(at-probeTime, func(c condition) bool { return c.silent })
-		return at > 0 && (w.cluster.RepeatedPromotionAt >= at || c.replicaOnly() && (w.cluster.RepeatedReplicaOfAt >= at || late))
-	}
-	return correct.when(c.hadUpstream(since, killed)).or(knownAs("failover-closes-as-server").when(c.hadUpstream(since, unnoticed)))
+	return correct.when(c.hadUpstream(since, killed))
 }
 
 // checkEOF checks a connection that has ended.

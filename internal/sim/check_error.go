@@ -103,6 +103,9 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 	case "WRONGPASS", "NOAUTH":
 		return correct.when(c.passwordChanged() || c.unauthenticated)
 	case "NOREPLICAS": // a new master gets max_wait to find its replicas
+		if cmd.retryWouldEndSubscription(last) {
+			return correct
+		}
 		early := func(p *process) bool {
 			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at), cmd.issuedAt)+c.maxWait()
 		}

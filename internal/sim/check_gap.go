@@ -9,7 +9,6 @@ import (
 	"strings"
 	"time"
 
-	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/sim/simnet"
 )
@@ -20,14 +19,9 @@ import (
 
 // messageHistory has all messages and subscribers of a run.
 type messageHistory struct {
-	published   []publication          // on a master, in order
+	published   []*command             // on a master, in order
 	subscribers map[string]*subscriber // by the name of the client
 	unnamed     []unnamedSubscription
-}
-
-type publication struct {
-	*command
-	inReload bool // its holdfast had several processes
 }
 
 type subscriber struct {
@@ -61,7 +55,7 @@ func (w *world) subscriberNamed(name string) *subscriber {
 func (w *world) recordPubSub(cmd *command, e *redismodel.Execution) {
 	switch {
 	case e.Args[0] == "PUBLISH" && cmd != nil && len(cmd.runs) == 0 && e.Node.IsMaster() && !cmd.client.replicaOnly():
-		w.pubsub.published = append(w.pubsub.published, publication{cmd, len(cmd.client.holdfast.processes) > 1})
+		w.pubsub.published = append(w.pubsub.published, cmd)
 	case strings.EqualFold(e.Args[0], "SUBSCRIBE") && !e.Conn.Socket.Peer().Closed():
 		name, _, _ := strings.Cut(e.Conn.Name, "-")
 		w.net.Logf(e.Node.Host.Name, "subscribes %s to %v on connection %d", name, e.Args[1:], e.Conn.ID)
@@ -104,6 +98,10 @@ func (w *world) checkGap(c *client, channel, text string) {
 	if publish := w.commandOf(text); publish != nil && len(publish.runs) > 0 {
 		run := publish.runs[0]
 		if run.sequence <= s.newest[run.node] {
+			if c.received[text] && s.nodeMayRepeat(channel, run) {
+				w.exempt("same-as-direct", publish)
+				return
+			}
 			w.violate("message", "%s gets %s on %s twice or out of order", c.name, text, channel)
 		}
 		if c.received[text], s.newest[run.node], sequence = true, run.sequence, run.sequence; !run.onMaster {
@@ -123,6 +121,16 @@ func (w *world) checkGap(c *client, channel, text string) {
 	}
 }
 
+// nodeMayRepeat reports whether the subscriber still has the connection on which it got a message, to a
+// master that has since been demoted. After a full sync from its own replica, that node applies its own
+// messages again.
+func (s *subscriber) nodeMayRepeat(channel string, run *execution) bool {
+	all := s.subscriptions[channel]
+	return run.onMaster && run.node.wasReplica(run.at+sampleInterval) && slices.ContainsFunc(all, func(sub *subscription) bool {
+		return sub.node == run.node && sub.at <= run.at && sub.socket == all[len(all)-1].socket
+	})
+}
+
 // subscribedSince reports whether the client has had a confirmed subscription from then until now.
 func (c *client) subscribedSince(channel string, then time.Duration) bool {
 	return c.channels[channel] && c.subscribedAt[channel] < then
@@ -131,17 +139,15 @@ func (c *client) subscribedSince(channel string, then time.Duration) bool {
 // gap is a message that a subscriber has missed.
 type gap struct {
 	c             *client
-	publish       publication
+	publish       *command
 	run           *execution
-	failedDial    bool          // a connection with the subscription failed in its handshake just before
 	before, after *subscription // the last before the message, and the next on another connection, if any
 }
 
-func (s *subscriber) gapAt(c *client, publish publication) gap {
+func (s *subscriber) gapAt(c *client, publish *command) gap {
 	g := gap{c: c, publish: publish, run: publish.runs[0]}
 	for _, sub := range s.subscriptions[publish.args[1]] {
 		if c.holdfast.bySocket[sub.socket] == nil {
-			g.failedDial = g.failedDial || sub.node == g.run.node && sub.at <= g.run.at && g.run.at < sub.endedAt()+backoffTime
 			continue // holdfast gave up this connection during its handshake
 		}
 		if sub.published <= s.judged {
@@ -167,38 +173,20 @@ func (w *world) judgeGap(g gap) {
 		w.judgeGapInFailover(g)
 	case g.after == nil:
 		w.violate("subscription", "%v on a connection that still works", g)
-	case g.before.node == g.after.node && w.leftAfterRefusal(g):
-		w.knownFault("refused-command-interrupts-subscription", "subscription", "%v while its refused command waited", g)
-	case w.failedOverBetween(g.before, g.after):
+	case w.failedOverBetween(g.before, g.after), w.promotedAgain(g):
 		w.judgeGapInFailover(g)
-	case g.before.socket.BrokeAt() == 0 && g.c.leftUnidentified(g.c.holdfast.bySocket[g.before.socket]):
-		w.report(g.c.judgeUnidentified(g.c.holdfast.bySocket[g.before.socket]), "subscription", "%v, because holdfast has replaced its connection", g)
-	case w.brokeSoonAfterNewMaster(g):
-		w.knownFault("subscriber-kept-after-kill", "subscription", "%v after losing its connection to a new master", g)
 	default:
 		w.violate("subscription", "%v, and was subscribed again without a failover", g)
 	}
 }
 
-// leftAfterRefusal reports whether the subscriber's connection to a new master has ended when that
-// had just refused one of its commands.
-func (w *world) leftAfterRefusal(g gap) bool {
-	return w.promotedWithin(g.before, g.c.maxWait()) && slices.ContainsFunc(w.commands, func(cmd *command) bool {
-		return cmd.client == g.c && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
-			return a.Socket == g.before.socket && a.refusal != "" && a.BrokeAt() < a.repliedAt+backoffTime
-		})
-	})
-}
-
-// promotionGrace is how long holdfast takes a closed connection for a part of the promotion.
+// promotionGrace is how long holdfast takes a promotion for a part of the last failover.
 const promotionGrace = 3 * time.Second
 
-func (w *world) brokeSoonAfterNewMaster(g gap) bool {
-	p, brokeAt := g.c.process, g.before.socket.BrokeAt()
-	if g.before.node.was(g.before.at+sampleInterval, func(c condition) bool { return !c.master }) { // demoted and promoted by hand
-		return w.promotedWithin(g.before, promotionGrace)
-	}
-	return brokeAt > 0 && p.cfg.Failover.Release == config.Promoted && (w.promotedWithin(g.before, promotionGrace) || brokeAt < p.startedAt+promotionGrace+time.Second)
+// promotedAgain reports whether a new master was demoted and promoted between two probes. That looks
+// like the promotion of the failover itself.
+func (w *world) promotedAgain(g gap) bool {
+	return w.promotedWithin(g.before, promotionGrace) && g.before.node.wasReplica(g.before.at+sampleInterval)
 }
 
 // promotedWithin reports whether a subscription has ended within d of a failover to its node.
@@ -244,36 +232,13 @@ func (w *world) judgeGapInFailover(g gap) {
 	switch {
 	case onOldMaster && (leftAt < g.run.at+deliveryTime || c.wasCutOff(n, g.run.at)):
 		w.exempt("message-lost-with-connection", g)
-	case onOldMaster && c.resumedAt > g.run.at:
-		w.knownFault("failover-drops-unread-messages", "subscription", "%v, which was in holdfast's socket while the client did not read", g)
 	case onOldMaster:
 		w.violate("subscription", "%v, which the old master had sent", g)
 	case sent.by.owner != c.holdfast:
 		w.exempt("message-through-other-holdfast", g)
-	case g.publish.inReload:
-		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because a reload coincided with the failover", g)
-	case w.reconnectsFirst(g.publish.command, sent):
-		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, whose client has reconnected together with it", g)
-	case g.failedDial || c.loginRefused(leftAt) || c.wasCutOff(n, min(sent.at, leftAt)) || c.holdfast.host.LastBreak(n.Host) > leftAt:
-		w.knownFault("subscriber-reconnects-after-publishers", "subscription", "%v, because its new connection was slow or failed", g)
 	default:
 		w.violate("subscription", "%v, which was sent before its subscription was restored", g)
 	}
-}
-
-// reconnectsFirst reports whether the client of a message was itself subscribed or blocked.
-func (w *world) reconnectsFirst(publish *command, sent *attempt) bool {
-	for _, all := range w.subscriberNamed(publish.client.name).subscriptions {
-		if slices.ContainsFunc(all, func(s *subscription) bool { return s.socket == sent.Socket && s.at <= sent.at }) {
-			return true
-		}
-	}
-	for cmd := publish.previous; cmd != nil; cmd = cmd.previous {
-		if cmd.kind == kindPop && len(cmd.attempts) > 1 && cmd.lastAttempts()[0].Socket == sent.Socket {
-			return true
-		}
-	}
-	return false
 }
 
 // wasCutOff reports whether the client's holdfast may have had no answer from n since the given time.
@@ -303,4 +268,15 @@ func (w *world) expectCloseForGap(g gap) {
 		}
 		return true
 	})
+}
+
+// retryWouldEndSubscription reports whether a subscriber's refused command could be sent again only on
+// a new connection.
+func (cmd *command) retryWouldEndSubscription(refused *attempt) bool {
+	c := cmd.client
+	return len(c.subscribedAt) > 0 && (cmd.tx != nil || slices.ContainsFunc(c.pending, func(later *command) bool {
+		return later.tx != nil || later.setsState() || later.large || slices.ContainsFunc(later.attempts, func(a *attempt) bool {
+			return a.at <= refused.repliedAt && a.completeAt > refused.repliedAt
+		})
+	}))
 }

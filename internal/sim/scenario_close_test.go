@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"holdfast/config"
 )
 
 func withSmallBuffers(s *settings) { s.network.LoopBuffer = 512 }
@@ -52,4 +54,29 @@ func TestLostStateDropsNoReply(t *testing.T) {
 		c.expect(bulkReply(value))
 		c.expectClosed()
 	}, withSmallBuffers)
+}
+
+func TestRepeatedPromotionKeepsClient(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		s.fenceMaster()
+		s.finishFailover()
+		s.expectOnlyPlainKillCloses("")
+	})
+}
+
+func TestRepeatedReplicaOfKeepsClient(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) { s.expectOnlyPlainKillCloses(s.first.Addr()) }, replicaRole)
+}
+
+// expectOnlyPlainKillCloses closes the clients of the second node twice: as a Sentinel does that gives
+// it the master that it already has, and as an administrator does.
+func (s *scenario) expectOnlyPlainKillCloses(master string) {
+	c := s.dialMany(1)[0]
+	s.second.ReplicaOf(master)
+	s.second.KillClients()
+	c.expectNoReply(time.Second)
+	c.doExpect("GET k", replyNull)
+	s.second.KillClients()
+	c.expectClosed()
+	s.expectClosedFor("server", 1)
 }

@@ -38,20 +38,6 @@ func TestReloadKeepsRefusedPopUnexecuted(t *testing.T) {
 	}, withMaxWait(5*time.Second), requireOneReplica)
 }
 
-func TestExpiredCommandKeepsSubscription(t *testing.T) {
-	runScenario(t, config.Dedicated, func(s *scenario) {
-		c := s.dialChecked(0, 0)
-		c.do(c.subscribeAndRead)
-		s.first.Freeze()
-		c.send(c.get)
-		s.fenceMaster()
-		c.do(c.get)
-		s.first.Thaw()
-		s.abortFailover()
-		s.net.Sleep(time.Second)
-	}, withMaxWait(time.Second))
-}
-
 // restartUnseen restarts the master while it refuses the probes. before runs with a client that has
 // its own login.
 func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
@@ -65,19 +51,6 @@ func (s *scenario) restartUnseen(before func(*checkedConn)) *checkedConn {
 	s.killNode(s.first, 0, redismodel.AppendOnly)
 	s.net.Sleep(time.Second)
 	return c
-}
-
-func TestRepeatedPromotionKeepsClient(t *testing.T) {
-	runScenario(t, config.Dedicated, func(s *scenario) {
-		s.fenceMaster()
-		s.finishFailover()
-		c := s.dialChecked(0, 0)
-		c.do(c.get)
-		s.second.KillClients() // all that a second promotion does
-		s.net.Sleep(ms)
-		s.cluster.RepeatedPromotionAt = s.net.Now()
-		s.net.Sleep(time.Second)
-	})
 }
 
 func TestUnseenRestartKeepsClient(t *testing.T) {

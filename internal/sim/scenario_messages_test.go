@@ -88,10 +88,11 @@ func TestSubscriberGetsMessagesWhileItsWriteWaits(t *testing.T) {
 		s.second.SetConfig("min-replicas-to-write", "1") // it has no replica yet, and holdfast learns that from the refusal
 		subscriber.send(subscriber.overwrite, subscriber.setName)
 		publisher.publishFor(time.Second)
+		s.expectAllMessages(subscriber)
 	})
 }
 
-func TestSubscriberGetsHeldMessageAfterSlowReconnect(t *testing.T) {
+func TestSlowReconnectLeavesNoSilentGap(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		_, publisher := s.dialPubSub()
 		s.fenceMaster()
@@ -104,7 +105,7 @@ func TestSubscriberGetsHeldMessageAfterSlowReconnect(t *testing.T) {
 	})
 }
 
-func TestSlowSubscriberGetsMessagesFromBeforeFailover(t *testing.T) {
+func TestFailoverLeavesSlowSubscriberNoSilentGap(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		subscriber, publisher := s.dialPubSub()
 		subscriber.c.pause(3 * time.Second)
@@ -147,4 +148,64 @@ func TestFullSyncAfterReloadClosesSubscriber(t *testing.T) {
 		s.reload(s.holdfasts[0], 1)
 		s.dialChecked(0, 0).publishFor(2 * time.Second)
 	}, func(s *settings) { s.listeners, s.redis.SyncDelay = append(s.listeners, "role: replica"), 100*ms })
+}
+
+func TestExpiredCommandKeepsSubscription(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.subscribeAndRead)
+		s.first.Freeze()
+		c.send(c.get)
+		s.fenceMaster()
+		c.do(c.get)
+		s.first.Thaw()
+		s.abortFailover()
+		s.net.Sleep(time.Second)
+		c.do(c.get)
+		s.require(!c.c.closed, "the subscriber is closed")
+	}, withMaxWait(time.Second))
+}
+
+func TestSubscribedPublisherWaitsForOtherSubscribers(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		var clients []*scriptedConn
+		for range 100 { // more than are dialed at once
+			c := s.dial()
+			c.doExpect("HELLO 3", "%")
+			c.doExpect("SUBSCRIBE ch", ">3")
+			clients = append(clients, c)
+		}
+		s.fenceMaster()
+		clients[0].send("PUBLISH ch held")
+		s.finishFailover()
+		for _, c := range clients[1:] {
+			c.expect(">" + message("held")[1:])
+		}
+	})
+}
+
+func TestFailoverInReloadClosesSubscriber(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialSubscriber()
+		p := s.process()
+		s.net.Go(func() { p.proxy.BeginOverlap() })
+		s.fenceMaster()
+		s.finishFailover()
+		c.expectClosed()
+		s.expectClosedFor("missed_messages", 1)
+	})
+}
+
+func TestUnansweredPingKeepsSubscriberWhenFailingFast(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialSubscriber()
+		s.first.Freeze()
+		c.doExpect("PING", "-MASTERDOWN")
+		c.doExpect("PING", "-MASTERDOWN")
+		s.first.Thaw()
+		s.onNode(s.first, "PUBLISH ch next")
+		c.expect(message("next"))
+		c.expectNoReply(2 * time.Second)
+		c.doExpect("PING again", "*2\r\n"+bulkReply("pong")+bulkReply("again"))
+	}, withListener("fail_fast_after: 1s"))
 }

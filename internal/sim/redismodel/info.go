@@ -110,6 +110,9 @@ func (n *Node) replicationInfo(t *infoText) {
 }
 
 func (n *Node) commandsInfo(t *infoText) {
+	if n.replicaOfCalls > 0 {
+		t.text("cmdstat_replicaof", "calls="+strconv.Itoa(n.replicaOfCalls))
+	}
 	if n.waitCalls > 0 {
 		t.text("cmdstat_wait", "calls="+strconv.Itoa(n.waitCalls))
 	}

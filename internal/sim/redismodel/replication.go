@@ -25,12 +25,13 @@ type replication struct {
 	downSince   time.Duration
 
 	// As a master. A replica can have replicas too.
-	replicas  []*link
-	effects   effects
-	streamDB  int // the last SELECT in the stream
-	wantsAcks bool
-	waitCalls int
-	cronRuns  int
+	replicas       []*link
+	effects        effects
+	streamDB       int // the last SELECT in the stream
+	wantsAcks      bool
+	waitCalls      int
+	replicaOfCalls int
+	cronRuns       int
 
 	fullSyncs, partialSyncs, deniedPartialSyncs int64
 }
@@ -90,7 +91,7 @@ func (n *Node) ReplicaOf(addr string) {
 		return
 	}
 	n.event(func() {
-		if addr != n.masterAddr {
+		if n.replicaOfCalls++; addr != n.masterAddr {
 			n.finishLoading()
 			n.setMaster(addr)
 		}
@@ -106,7 +107,7 @@ func (c *Conn) replicaOf(args []string) string {
 		}
 		addr = net.JoinHostPort(args[1], args[2])
 	}
-	if addr != c.node.masterAddr {
+	if c.node.replicaOfCalls++; addr != c.node.masterAddr {
 		c.node.setMaster(addr)
 	} else if addr != "" {
 		return "+OK Already connected to specified master\r\n"

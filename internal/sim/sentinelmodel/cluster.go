@@ -74,9 +74,6 @@ type Cluster struct {
 	sentinels []*Sentinel
 	lastEpoch *uint64 // shared by the masters of the same Sentinels
 
-	// RepeatedReplicaOfAt is when a Sentinel last reconfigured a replica that already had the right
-	// master, or 0.
-	RepeatedReplicaOfAt time.Duration
 	// RepeatedPromotionAt is when a Sentinel last promoted a node that was already a master, or 0.
 	RepeatedPromotionAt time.Duration
 }

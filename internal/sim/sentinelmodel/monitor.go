@@ -170,9 +170,6 @@ func (s *Sentinel) correct(in *instance, event string, wrongSince, wait time.Dur
 func (s *Sentinel) sendReplicaOf(in *instance, master string, done func()) {
 	n := in.Node
 	command := func() {
-		if !n.IsMaster() && n.MasterAddr() == master {
-			s.cluster.RepeatedReplicaOfAt = s.net.Now()
-		}
 		if n.IsMaster() && master == "" {
 			s.cluster.RepeatedPromotionAt = s.net.Now()
 		}

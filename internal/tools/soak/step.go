@@ -101,7 +101,8 @@ func (c *conn) checkReply(st step, since faultSnapshot) error {
 	switch {
 	case errors.Is(err, errProxyClosed) && c.run.noFaultSince(since):
 		return c.reportMismatch("connection closed before the reply to %s", st.summary())
-	case errors.Is(err, errProxyClosed) && c.run.noKillSince(since) && len(c.in) == 0 && !c.writeClosed:
+	case errors.Is(err, errProxyClosed) && c.run.noKillSince(since) && len(c.in) == 0 && !c.writeClosed &&
+		!(c.subscribed && c.run.ReloadInterval > 0): // a failover during a reload closes subscribers
 		return c.reportMismatch("connection closed by a failover before the reply to %s", st.summary())
 	case errors.Is(err, errProxyClosed):
 		c.run.disconnects.Add(1)

@@ -314,7 +314,36 @@ func (q *Queue) HasRetries() bool { return q != nil && q.current > q.head }
 func (q *Queue) CanRetryInPlace() bool {
 	e := q.Current()
 	started := e != nil && (q.sentOff > q.currentOff || e.Has(Large)) // the written bytes of a large command are no longer in the log
-	return !started && !slices.ContainsFunc(q.entries[q.head:q.current], func(e Entry) bool { return e.Kind.Stateful() })
+	return !started && !q.RetriesChangeState()
+}
+
+// RetriesChangeState reports whether a command marked for retry may have changed the connection.
+func (q *Queue) RetriesChangeState() bool {
+	return slices.ContainsFunc(q.entries[q.head:q.current], func(e Entry) bool { return e.Kind.Stateful() })
+}
+
+// AwaitingReply is like All for the unanswered commands of which any part may have been written.
+func (q *Queue) AwaitingReply() iter.Seq2[*Entry, []byte] {
+	return func(yield func(*Entry, []byte) bool) {
+		off := q.currentOff
+		for e, cmd := range q.between(q.current, off, len(q.entries)) {
+			if e.Kind != command.LocalReply && (off < q.sentOff || len(cmd) == 0) && !yield(e, cmd) {
+				return
+			}
+			off += int(e.size)
+		}
+	}
+}
+
+// EndsMidCommand reports whether a retained command has been written only in part.
+func (q *Queue) EndsMidCommand() bool {
+	off := q.currentOff
+	for e := range q.between(q.current, off, len(q.entries)) {
+		if off < q.sentOff {
+			off += int(e.size)
+		}
+	}
+	return off > q.sentOff
 }
 
 // CurrentIsLast reports whether no command follows the current one.
