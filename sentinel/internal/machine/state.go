@@ -18,7 +18,9 @@ func (m *Machine) updateState() {
 	stale := entering && (m.now.Sub(p.FinishedAt) > maxProbeAge || m.predatesExpiry(p))
 	f, t := m.activeFence(), m.tallySentinels()
 	partition := m.partitionReason(t)
-	m.updateOvertaken(m.addr != "" && (partition != "" || m.conflict != "" || p.Status == StatusReplica))
+	// A probe of a new master may predate its promotion, while a predecessor already hands over its writes.
+	demoted := p.Status == StatusReplica && (m.served || !p.StartedAt.Before(m.masterChangedAt))
+	m.updateOvertaken(m.addr != "" && (partition != "" || m.conflict != "" || demoted))
 	switch {
 	case m.addr == "":
 		m.becomeUnknown(t)
