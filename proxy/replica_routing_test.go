@@ -440,3 +440,24 @@ func TestEvalROScriptIsLoadedOnMaster(t *testing.T) {
 		t.Errorf("the replica answered %d of 100 calls, want at least 50", n-before)
 	}
 }
+
+// A client that gets a new upstream during its batch has internal commands pending. Once they are
+// answered, a command that waits for all earlier ones must not wait for them.
+func TestRequeuedBatchFollowsAnsweredInternalCommand(t *testing.T) {
+	env := newReplicaReadsEnv(t, redistest.New(t, redistest.Options{Replicas: 1}))
+	a := env.writeAndAwaitReplicaRead("k", "v")
+	for _, l := range env.proxy.loops {
+		env.runOnLoop(l, func(l *loop) {
+			for s := range l.allSessions() {
+				s.batch = &readBatch{session: s, replica: &replicaConn{}, cmds: []byte(encodeCommand("GET k")), count: 1}
+				l.enqueueInternal(s, cmdPing)
+				s.pending.Pop()
+				l.sendSyntheticReplies(s)
+				if l.requeueBatch(s.batch, true); s.pending != nil {
+					t.Error("the client still awaits a reply from the master")
+				}
+			}
+		})
+	}
+	a.expect(bulk("v"))
+}
