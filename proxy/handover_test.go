@@ -218,3 +218,19 @@ func TestUnknownSnapshotVersionIsRefused(t *testing.T) {
 	}
 	c.doExpect(bulk("me"), "CLIENT", "GETNAME")
 }
+
+// Without the table, the new process would not know that it may send the command again.
+func TestHandoverPassesOnLateCommandTable(t *testing.T) {
+	one, two := startRedis(t), startRedis(t)
+	env := newTestEnv(t, one.Addr)
+	if infos := env.proxy.ServerInfos(); len(infos) > 0 {
+		t.Fatal("the table was loaded before the reload began")
+	}
+	c := env.dial()
+	c.send(encodeCommand("BLPOP queue 0"))
+	env.waitForBlockedClients(one, 1)
+	next := env.reload()
+	next.switchMaster(two.Addr)
+	next.doOnNode(two, "RPUSH", "queue", "x")
+	c.expect(array(bulk("queue"), bulk("x")))
+}

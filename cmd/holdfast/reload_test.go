@@ -330,3 +330,19 @@ func TestReloadWithInvalidConfigKeepsOldProcess(t *testing.T) {
 		t.Errorf("exit code %d", code)
 	}
 }
+
+func TestReloadKeepsMaxUnreplicatedClock(t *testing.T) {
+	servers := startCluster(t, redistest.Options{Replicas: 1})
+	p := startWithListener(t, servers, "master: mymaster, max_unreplicated: 1m", "")
+	c := p.dial(t)
+	if err := servers.Nodes[1].Freeze(); err != nil {
+		t.Fatal(err)
+	}
+	c.expect(t, "SET k v", "+OK")
+	time.Sleep(time.Second)
+	p.reloadWithChange(t, "max_unreplicated: 1m", "max_unreplicated: 1s", 1)
+	c.SendRaw("SET k v\r\n")
+	if frame, err := c.Frame(); !strings.HasPrefix(frame, "-NOREPLICAS ") {
+		t.Errorf("got %q, %v; want -NOREPLICAS", frame, err)
+	}
+}

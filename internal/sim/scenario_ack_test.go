@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/testkit/respclient"
 )
@@ -127,4 +128,29 @@ func TestWriteAnsweredDuringFenceIsTracked(t *testing.T) {
 			}, withListener("max_unreplicated: 50ms"))
 		})
 	}
+}
+
+func TestReloadsKeepAgeOfUnreplicatedWrite(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		s.injectFreeze(s.second, 10*time.Second)
+		c.doExpect("SET k v", replyOK)
+		for range 3 {
+			s.net.Sleep(time.Second)
+			s.reloadAndWait()
+		}
+		c.doExpect("SET k v", "-NOREPLICAS ")
+		s.net.Sleep(10 * time.Second)
+		c.doExpect("SET k v", replyOK)
+	}, withListener("max_unreplicated: 2500ms"))
+}
+
+// A replica that has yet to acknowledge its first offset is not missing.
+func TestFirstWriteWaitsOnceForAllReplicas(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		waits := s.watchCommands(s.first, "WAIT")
+		s.setLag(s.second, 5*ms, time.Second)
+		s.dial().doExpect("SET k v", replyOK)
+		s.require(len(waits()) == 2, "holdfast sent %q, want one WAIT for its rights and one for the write", waits())
+	}, withListener("acknowledge: all"), func(s *settings) { s.nodes = 3 })
 }

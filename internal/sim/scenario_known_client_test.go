@@ -191,3 +191,19 @@ func TestKilledConnectionIsReplacedAtOnceWhileLoginIsRefused(t *testing.T) {
 		s.require(s.net.Now()-start < 500*ms, "the reply takes %v", s.net.Now()-start)
 	}, withLogins)
 }
+
+func TestPopOfDepartedClientDoesNotWaitForFullMaster(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		producer, c := s.dialChecked(0, 0), s.dialChecked(0, 0)
+		producer.do(producer.push)
+		s.fillNode(s.first, 1)
+		s.net.Sleep(100 * ms)
+		sent := c.send(c.pop)
+		s.net.Sleep(100 * ms)
+		c.c.close()
+		s.net.Sleep(time.Second)
+		s.fillNode(s.first, 10000)
+		s.net.Sleep(time.Second)
+		s.require(len(sent[0].attempts) == 0, "%v was sent", sent[0])
+	}, withMaxWait(5*time.Second))
+}
