@@ -66,10 +66,12 @@ func holdExpiredError(s *session, now instant) []byte {
 	missing, reason := string(s.backend.master.role), s.backend.master.tracker.Reason()
 	if v := s.backend.view; v.Serving() && s.wait.reason == waitReplicas {
 		missing, reason = "master with enough replicas", s.describeAwaitedReplicas(now)
+	} else if v.Serving() && s.dialError() == "" && s.backend.silence.isOverdue(now) {
+		missing, reason = "connection to the "+missing, v.Master+" does not reply"
 	} else if v.Serving() {
 		missing, reason = "connection to the "+missing, cmp.Or(s.dialError(), v.Master+" did not accept a connection in time")
 	}
-	waited := s.heldFor(now).Round(time.Millisecond)
+	waited := max(s.heldFor(now), now.Sub(cmp.Or(s.wait.since, now))).Round(time.Millisecond)
 	return fmt.Appendf(nil, "-MASTERDOWN no %s for %q after waiting %s: %s; the command was not executed\r\n",
 		missing, s.backend.master.name, waited, legible.Line(reason))
 }

@@ -47,14 +47,19 @@ func (abort *pipelineAbort) record(k command.Kind, stateful, repliesEnabled bool
 
 // abortContinues reports whether the next command belongs to the refused pipeline. Independent
 // commands are refused too, so that they do not wait twice.
-func (in *clientInput) abortContinues(serving bool) bool {
+func (in *clientInput) abortContinues(hasMaster bool) bool {
 	switch abort := in.abort; {
 	case abort.multi == multiWithCommands:
 		return true
 	case abort.multi == multiOnly || abort.stateLost:
 		return in.mayHaveMore || len(in.buf) > 0 || in.partial == partialDiscarded
 	}
-	return in.hasUnparsed() || in.backlog.len() > 0 || in.mayHaveMore && !serving
+	return in.hasUnparsed() || in.backlog.len() > 0 || in.mayHaveMore && !hasMaster
+}
+
+// hasMaster reports whether the session's next command is unlikely to be held.
+func (l *loop) hasMaster(s *session) bool {
+	return s.backend.view.Serving() && s.dialError() == "" && !s.backend.silence.isOverdue(l.now)
 }
 
 // recordAborted records that a command of kind k is refused and will not reach the node.
@@ -77,7 +82,7 @@ func (l *loop) abortCommand(s *session, r command.Route) {
 	s.in.command = r.ID
 	s.recordAborted(r.Kind, r.Lasts)
 	l.replySynthetic(s, s.in.abort.reply)
-	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.len() == 0 && s.backend.view.Serving() && !s.needsAuthProbe() {
+	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.len() == 0 && l.hasMaster(s) && !s.needsAuthProbe() {
 		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
 }
@@ -90,7 +95,7 @@ func (l *loop) updatePipelineAbort(s *session) {
 		return
 	case abort.silent:
 		l.closeAfterFlush(s, closeStateLost)
-	case s.in.abortContinues(s.backend.view.Serving()):
+	case s.in.abortContinues(l.hasMaster(s)):
 		if abort.reply == inflight.ReplyHoldExpired {
 			abort.reply = inflight.ReplyPipelineAborted
 		}

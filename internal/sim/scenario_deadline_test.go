@@ -100,3 +100,19 @@ func TestBlockingCommandOutlivesDistantHolds(t *testing.T) {
 		c.expect("-UNCERTAIN")
 	}, withMaxWait(2*time.Second))
 }
+
+func TestUnreadPipelineExpiresWithItsFirstCommand(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		reader, c := s.dial(), s.dial()
+		reader.doExpect("PING", "+PONG")
+		c.doExpect("PING", "+PONG")
+		s.first.Freeze()
+		reader.send("GET k")
+		s.net.Sleep(tick)
+		start := s.net.Now()
+		c.send("SET k "+padding, "GET k")
+		c.expect("-MASTERDOWN", "-MASTERDOWN")
+		s.expectElapsed(start, time.Second, time.Second+2*tick)
+		s.first.Thaw()
+	}, withSection("hold: {max_wait: 1s, max_bytes: 64KiB}"))
+}
