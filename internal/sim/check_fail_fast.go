@@ -34,11 +34,6 @@ func (w *world) measureOutage(p *process) {
 			*d = 0
 		}
 	}
-	if p.firstMaster == "" { // it continues its predecessor's outage
-		for _, other := range p.owner.processes {
-			p.outage.atMost = max(p.outage.atMost, other.outage.atMost-sampleInterval)
-		}
-	}
 	stalled := p.sim.StalledUntil() >= since
 	extend(&p.outage.atLeast, !stalled && p.changedAt < since && (!p.serving || m != nil && w.conditionOf(m).silent))
 	extend(&p.outage.atMost, stalled || !p.serving || p.changedAt >= since || m == nil || m.was(since, isSilent) ||

@@ -181,7 +181,7 @@ func (w *world) judgeFailoverLoss(l loss, f *failover) verdict {
 		v = w.judgeFence(l, f)
 	}
 	switch {
-	case v.grade <= gradeKnownFault:
+	case v == violation:
 	case r != nil && r.switchover.succeeded():
 		return violation
 	case l.cmd.confirmedByAll():

@@ -106,6 +106,9 @@ func (w *world) newProcess(h *holdfast, loops int) *process {
 	h.started++
 	w.liveProcesses++
 	p := &process{w: w, owner: h, name: fmt.Sprint(h.host.Name, ".", h.started), cfg: cfg, startedAt: w.net.Now(), drained: make(chan struct{})}
+	if h.current != nil && !h.current.killed {
+		p.outage.atMost = h.current.outage.atMost + sampleInterval
+	}
 	p.sim = h.host.NewProcess(p.name)
 	p.sim.OnWrite = func(s *simnet.Socket, b []byte) { w.recordRequests(p, s, b) }
 	p.lentPasswords = map[string]bool{}

@@ -14,7 +14,6 @@ import (
 type Result struct {
 	Seed       uint64
 	Violations []Violation
-	Known      []Violation    // the first of each known fault
 	Counts     map[string]int // what happened, such as "failovers" and "replies"
 }
 
@@ -23,7 +22,6 @@ type Violation struct {
 	At    time.Duration // simulated time
 	Check string        // name of the check
 	Text  string
-	Fault string // its name in rules.KnownFaults, or ""
 }
 
 // Run simulates one seed. If trace is not nil, it receives every event as it happens.

@@ -2,12 +2,7 @@
 
 package sim
 
-import (
-	"fmt"
-	"slices"
-
-	"holdfast/internal/sim/rules"
-)
+import "fmt"
 
 // checkedConn is a scripted client whose commands the world's checks judge, as they do in a seed.
 // The methods of plan add commands.
@@ -44,18 +39,4 @@ func (c *checkedConn) do(operations ...func()) []*command {
 	commands := c.send(operations...)
 	c.s.await("the replies to "+c.c.name, func() bool { return len(c.c.pending) == 0 || c.c.closed })
 	return commands
-}
-
-// knownFaultErrors compares the known faults of a scenario with those that name it in
-// rules.KnownFaults.
-func knownFaultErrors(test string, found []Violation) (errs []string) {
-	for _, f := range rules.KnownFaults {
-		i := slices.IndexFunc(found, func(v Violation) bool { return v.Fault == f.Name })
-		if i < 0 && f.Scenario == test {
-			errs = append(errs, fmt.Sprintf("the known fault %s does not occur; if it is fixed, remove it from the list and the checks", f.Name))
-		} else if i >= 0 && f.Scenario != test {
-			errs = append(errs, fmt.Sprintf("at %v: %s (known fault %s): %s", found[i].At, found[i].Check, f.Name, found[i].Text))
-		}
-	}
-	return errs
 }

@@ -93,10 +93,6 @@ func runScenario(t *testing.T, mode config.Mode, body func(*scenario), options .
 	for _, v := range result.Violations {
 		t.Errorf("at %v: %s: %s", v.At, v.Check, v.Text)
 	}
-	test, _, _ := strings.Cut(t.Name(), "/")
-	for _, err := range knownFaultErrors(test, result.Known) {
-		t.Error(err)
-	}
 	if t.Failed() {
 		lines := slices.Collect(strings.Lines(trace.String()))
 		t.Logf("end of the trace:\n%s", strings.Join(lines[max(0, len(lines)-tracedOnFail):], ""))

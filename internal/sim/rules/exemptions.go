@@ -1,6 +1,6 @@
 package rules
 
-// Exemptions is all that a check may excuse. A fault of holdfast belongs in KnownFaults.
+// Exemptions is all that a check may excuse.
 var Exemptions = []Exemption{
 	// Loss, reads and routing.
 	{"replica-behind", 24, "lost-writes", "Redis replies before it replicates, and Sentinel does not wait for the replica that it promotes"},

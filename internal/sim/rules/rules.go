@@ -18,14 +18,6 @@ type Exemption struct {
 	Reason  string  // why no proxy could avoid it
 }
 
-// KnownFault is a violation that holdfast could avoid, and that is not fixed yet.
-type KnownFault struct {
-	Name     string
-	Ceiling  float64 // the percentage of seeds that may show it
-	Scenario string  // the test that reproduces it, and fails once it is fixed
-	What     string
-}
-
 // Floor is the least that the full set of seeds must contain.
 type Floor struct {
 	Count string
@@ -33,11 +25,8 @@ type Floor struct {
 	Of    string // if set, Min is a percentage of this count
 }
 
-// The uses of an exemption or a known fault are counted under its name with one of these prefixes.
-const (
-	ExemptionPrefix  = "exemption "
-	KnownFaultPrefix = "known fault "
-)
+// ExemptionPrefix precedes the name under which the uses of an exemption are counted.
+const ExemptionPrefix = "exemption "
 
 // minSeeds is how many seeds a ceiling is applied to in a shorter run, whose shares mean little.
 const minSeeds = 500
@@ -49,17 +38,12 @@ func Ceiling(count string) (percent float64, listed bool) {
 			return e.Ceiling, true
 		}
 	}
-	for _, f := range KnownFaults {
-		if count == KnownFaultPrefix+f.Name {
-			return f.Ceiling, true
-		}
-	}
 	return 0, false
 }
 
-// HasCeiling reports whether a count is that of an exemption or a known fault.
+// HasCeiling reports whether a count is that of an exemption.
 func HasCeiling(count string) bool {
-	return strings.HasPrefix(count, ExemptionPrefix) || strings.HasPrefix(count, KnownFaultPrefix)
+	return strings.HasPrefix(count, ExemptionPrefix)
 }
 
 // Tally is the sum of the counts of several seeds.
@@ -83,7 +67,7 @@ func (t *Tally) Add(seed uint64, counts map[string]int) {
 
 func percent(part, whole int) float64 { return 100 * float64(part) / float64(max(whole, 1)) }
 
-// Report lists the exemptions and known faults that were used, and the shares that have a floor.
+// Report lists the exemptions that were used, and the shares that have a floor.
 func (t *Tally) Report() string {
 	var text strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(t.usedBy)) {

@@ -10,7 +10,7 @@ import (
 )
 
 // read returns the texts of the matching files that are tests, or that are not.
-func read(t *testing.T, pattern string, tests bool) string {
+func read(t *testing.T, pattern string) string {
 	paths, err := filepath.Glob(pattern)
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("%s: no files: %v", pattern, err)
@@ -21,7 +21,7 @@ func read(t *testing.T, pattern string, tests bool) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if strings.HasSuffix(path, "_test.go") == tests {
+		if !strings.HasSuffix(path, "_test.go") {
 			all.Write(text)
 		}
 	}
@@ -32,7 +32,7 @@ func read(t *testing.T, pattern string, tests bool) string {
 func TestExemptionsMatchPromises(t *testing.T) {
 	sections, section := map[string]string{}, ""
 	marker := regexp.MustCompile(`<!-- ([a-z-]+) -->`)
-	for line := range strings.Lines(read(t, "../../../docs/promises.md", false)) {
+	for line := range strings.Lines(read(t, "../../../docs/promises.md")) {
 		if strings.HasPrefix(line, "#") {
 			section = strings.ReplaceAll(strings.ToLower(strings.Trim(line, "# \n")), " ", "-")
 		}
@@ -51,44 +51,29 @@ func TestExemptionsMatchPromises(t *testing.T) {
 	}
 }
 
-func TestKnownFaultsHaveScenarios(t *testing.T) {
-	tests := read(t, "../*.go", true)
-	for _, f := range KnownFaults {
-		if !strings.Contains(tests, "\nfunc "+f.Scenario+"(") {
-			t.Errorf("the known fault %s names %q, which is no scenario", f.Name, f.Scenario)
-		}
-	}
-}
-
 // A seed finds an unlisted name only if it reaches that line.
 func TestTablesMatchChecks(t *testing.T) {
-	checks := read(t, "../*.go", false)
-	for _, m := range regexp.MustCompile(`\b(exempt|known)(?:As|Fault)?\("([^"]+)"`).FindAllStringSubmatch(checks, -1) {
-		name := map[string]string{"exempt": ExemptionPrefix, "known": KnownFaultPrefix}[m[1]] + m[2]
+	checks := read(t, "../*.go")
+	for _, m := range regexp.MustCompile(`\bexempt(?:As)?\("([^"]+)"`).FindAllStringSubmatch(checks, -1) {
+		name := ExemptionPrefix + m[1]
 		if _, listed := Ceiling(name); !listed {
 			t.Errorf("a check uses the %s, which is not listed", name)
 		}
 	}
-	check := func(name string, ceiling float64) {
-		if !strings.Contains(checks, `"`+name+`"`) {
-			t.Errorf("no check uses %s", name)
-		}
-		if ceiling <= 0 || ceiling >= 100 {
-			t.Errorf("the ceiling of %s is %g%%", name, ceiling)
-		}
-	}
 	for _, e := range Exemptions {
-		check(e.Name, e.Ceiling)
-	}
-	for _, f := range KnownFaults {
-		check(f.Name, f.Ceiling)
+		if !strings.Contains(checks, `"`+e.Name+`"`) {
+			t.Errorf("no check uses %s", e.Name)
+		}
+		if e.Ceiling <= 0 || e.Ceiling >= 100 {
+			t.Errorf("the ceiling of %s is %g%%", e.Name, e.Ceiling)
+		}
 	}
 }
 
 func TestTallyEnforcesLimits(t *testing.T) {
-	exemptions, faults, floors := Exemptions, KnownFaults, Floors
-	t.Cleanup(func() { Exemptions, KnownFaults, Floors = exemptions, faults, floors })
-	Exemptions, KnownFaults = []Exemption{{Name: "e", Ceiling: 2}}, []KnownFault{{Name: "f", Ceiling: 1}}
+	exemptions, floors := Exemptions, Floors
+	t.Cleanup(func() { Exemptions, Floors = exemptions, floors })
+	Exemptions = []Exemption{{Name: "e", Ceiling: 2}}
 	for _, c := range []struct {
 		count       string
 		used, seeds int
@@ -99,7 +84,6 @@ func TestTallyEnforcesLimits(t *testing.T) {
 		{"exemption e", 21, 1000, Floor{}, "in 21 of 1000 seeds, over its ceiling of 2%"},
 		{"exemption e", 1, 1, Floor{}, "<nil> <nil>"},
 		{"exemption e", 11, 11, Floor{}, "over its ceiling"},
-		{"known fault f", 11, 1000, Floor{}, "over its ceiling of 1%"},
 		{"exemption f", 1, 1000, Floor{}, "the exemption f is not listed"},
 		{"rare", 20, 100, Floor{"rare", 20, ""}, "<nil> <nil>"},
 		{"rare", 19, 100, Floor{"rare", 20, ""}, "rare: 19, want at least 20"},
