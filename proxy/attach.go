@@ -58,7 +58,7 @@ func (l *loop) joinSharedPool(s *session) bool {
 		return false
 	}
 	u := pool.pick(l.now)
-	if u == nil || !l.attachTo(s, u) {
+	if u == nil || u.shared.rerouting || !l.attachTo(s, u) {
 		return false
 	}
 	l.setLabel(s, sharedLabel) // queued after the session's pending commands

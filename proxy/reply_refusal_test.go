@@ -365,6 +365,7 @@ func TestNoReplicasRetryAfterPartlyWrittenCommand(t *testing.T) {
 		b.Handle("INCR", redistest.Raw(integer(1)))
 		c.WriteError("NOREPLICAS Not enough good replicas to write.")
 	})
+	env.ignoreSilence()
 	set := encodeCommand("SET k " + strings.Repeat("v", 4*maxBufferedCommand))
 	c.send(encodeCommand("INCR n") + set[:2*maxBufferedCommand])
 	eventually(t, "SET to be streamed", func() (streamed bool) {

@@ -105,6 +105,7 @@ func disableStallRerouting(t *testing.T) {
 // upstream is full. The last commands are written only in part, or not at all.
 func (env *testEnv) fillSharedUpstream() (clients []*client, value string) {
 	env.t.Helper()
+	env.ignoreSilence()
 	value = strings.Repeat("v", 60000)
 	for full := false; !full; full = env.anySharedWriteBlocked() {
 		if len(clients) > 2000 {

@@ -44,6 +44,7 @@ func TestSharedClientsAreRecoveredIndependently(t *testing.T) {
 			for _, n := range []*redistest.ScriptedNode{a, b} {
 				n.Handle("GET", func(c *redistest.Conn, args []string) { c.WriteBulkString("value of " + args[1]) })
 			}
+			env.ignoreSilence()
 			env.gateCommand(a, "GET", redistest.OK)
 			first := env.dial()
 			first.send(encodeCommand("GET first"))

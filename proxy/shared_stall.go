@@ -195,6 +195,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 	if onlyThisConn {
 		sh.reroutedAllAt = u.lastProgressAt // no session joins a stalled upstream
 	}
+	sh.rerouting = true
 	for _, s := range sh.activeSessions(u) {
 		if s.upstream != u || s == first || !s.pending.CanReroute(s.backend.master.server.Table()) || !onlyThisConn && s.mayHaveSilencedNode() {
 			continue
@@ -207,6 +208,7 @@ func (l *loop) rerouteStalled(u *upstream) {
 		}
 	}
 	sh.replyOrder.discardDetached(u)
+	sh.rerouting = false
 }
 
 // activeSessions returns the sessions with commands in flight or waiting to be written.

@@ -199,3 +199,26 @@ func TestStalledQueriesAreRerouted(t *testing.T) {
 	gate.open()
 	culprit.expect(bulk("slow"))
 }
+
+// While writes are paused, a pool offers stalled upstreams too. A client that returned to the one that
+// it is leaving would get two replies to its command.
+func TestReroutedClientDoesNotReturnAtOnce(t *testing.T) {
+	skipUnlessShared(t)
+	disableStallRerouting(t) // so the pool keeps offering the upstream
+	env, a, _ := newTwoNodeEnv(t)
+	c := env.dial()
+	c.doExpect(pong, "PING")
+	gate := env.gateCommand(a, "GET", redistest.Raw(bulk("slow")))
+	stalled := env.dialStalledClient(a, "GET")
+	c.sendCommand("ECHO", "first")
+	eventually(t, "ECHO to be sent", func() bool { return env.counters().Accepted == 3 && !env.hasUnsentCommands() })
+	env.forEachSharedUpstream(func(u *upstream) {
+		if !u.shared.replyOrder.empty() {
+			env.proxy.loops[0].rerouteStalled(u)
+		}
+	})
+	gate.open()
+	stalled.expect(bulk("slow"))
+	c.expect(bulk("first"))
+	c.doExpect(bulk("second"), "ECHO", "second")
+}

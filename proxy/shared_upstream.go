@@ -24,6 +24,7 @@ type sharedState struct {
 	reroutedOneAt instant       // lastProgressAt when a single session was last rerouted; see rerouteStalled
 	reroutedAllAt instant       // lastProgressAt when all eligible sessions were last rerouted
 
+	rerouting         bool     // sessions are leaving it; one that came back now would get the replies that it has left
 	repliedSinceCheck bool     // a reply has arrived since the last order check was sent
 	orderCheckOwner   *session // the session that carries the order check in flight, or nil
 }

@@ -23,6 +23,7 @@ type silence struct {
 	// do not set it: they would contend for it, and have commands in flight anyway.
 	anyAskedAt *atomic.Int64
 
+	ignored     bool  // only tests set it, when they need writes to reach a blocked node
 	hasDeferred bool  // a write waits for the master's next bytes
 	releases    uint8 // how often such writes were released; it wraps around
 }

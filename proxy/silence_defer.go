@@ -24,9 +24,13 @@ func (l *loop) defersWrites(s *session) bool {
 	switch si := &s.backend.silence; {
 	case !si.isOverdue(l.now) && (s.listener.cfg.CheckMaster != config.CheckIdle || !si.isIdle(l.now)):
 		return false
+	case si.ignored:
+		return false
 	case s.isWriteReleased(): // or a slow loop could starve it
 		return false
 	case l.retainedBytes > l.proxy.maxRetainedBytes()/2: // at the limit, clients are closed
+		return false
+	case s.upstream.isShared() && s.membership.lane == laneWrites: // the master answers, but a check would wait behind paused writes
 		return false
 	case s.timesOutWithoutClosing(): // the next master would run writes that the application has given up
 		return false

@@ -11,6 +11,11 @@ import (
 
 func withIdleCheck(cfg *config.Config) { cfg.Listeners[0].CheckMaster = config.CheckIdle }
 
+// ignoreSilence sends writes to a node that does not reply, as if they had come before its reply was overdue.
+func (env *testEnv) ignoreSilence() {
+	env.proxy.runOnAllLoops(func(l *loop) { l.backends[0].silence.ignored = true })
+}
+
 // awaitIdleMaster waits until the next write needs a check with check_master: idle.
 func (env *testEnv) awaitIdleMaster() {
 	for _, l := range env.proxy.loops {

@@ -32,6 +32,7 @@ func (env *testEnv) runOnExclusiveUpstream(f func(u *upstream, s *session)) {
 // half-closed.
 func TestHalfCloseWaitsForFullUpstreamSocket(t *testing.T) {
 	env, a, _ := newTwoNodeEnv(t)
+	env.ignoreSilence()
 	gate := env.gateCommand(a, "MODULE.SLOW", func(c *redistest.Conn, _ []string) { c.WriteNull() })
 	c := env.dial()
 	c.doExpect(pong, "PING")

@@ -132,6 +132,24 @@ func TestStallCostsNothing(t *testing.T) {
 	}
 }
 
+// A master that only pauses writes is not silent, so they outlast max_wait.
+func TestPausedWritesDoNotExpire(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		clients := s.dialMany(100)
+		s.onNode(s.first, "CLIENT PAUSE 60000 WRITE")
+		for _, c := range clients {
+			c.send("INCR n")
+			s.net.Sleep(15 * ms)
+		}
+		s.net.Sleep(3 * time.Second)
+		s.onNode(s.first, "CLIENT UNPAUSE")
+		for _, c := range clients {
+			c.expect(":")
+		}
+		clients[0].doExpect("GET n", bulkReply("100"))
+	}, withMaxWait(time.Second))
+}
+
 // The writes exceed hold.max_bytes, and also the limit on buffered input.
 func TestStallAboveHoldLimitCostsNothing(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
