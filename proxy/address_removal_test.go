@@ -48,6 +48,7 @@ func TestAddressRemovalDiscardsStuckWrites(t *testing.T) {
 		c.doExpect(pong, "PING")
 		writers = append(writers, c)
 	}
+	env.ignoreSilence()
 	if err := node.Freeze(); err != nil {
 		t.Fatal(err)
 	}

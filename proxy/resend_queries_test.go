@@ -50,6 +50,7 @@ func TestUnansweredQueriesAreResent(t *testing.T) {
 			// A frozen node completes no handshake, so each client needs its upstream now.
 			clients[1].doExpect(ok, "WATCH", "k")
 			clients[0].doExpectPrefix("*", "ROLE")
+			env.ignoreSilence()
 			if err := serving.Freeze(); err != nil {
 				t.Fatal(err)
 			}
