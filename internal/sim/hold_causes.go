@@ -198,6 +198,9 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 	if c.replicaOnly() {
 		return c.replicaFailed(since)
 	}
+	if c.mayAwaitOverdueWrite(since) {
+		return true
+	}
 	resumeTime := 2 * sampleInterval
 	if c.process != c.holdfast.current || c.movedAt >= since {
 		resumeTime += handoverPause
@@ -207,6 +210,14 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 		return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime) ||
 			m.wasPaused(since) && c.mustQueueAgain() || c.w.requests && c.process.mayAwaitRestartCheck(m, since-probeTime)
 	})
+}
+
+// mayAwaitOverdueWrite reports whether lagging replicas may still have had their time to confirm the
+// writes from before a hold or a reload, which is max_unreplicated at most.
+func (c *client) mayAwaitOverdueWrite(since time.Duration) bool {
+	from := since - time.Duration(c.listener.MaxUnreplicated)
+	return from < since && c.lackedReplicas(c.neededReplicas(), from, harmlessLag) &&
+		(c.process.loopsStartedAt >= from || c.hadView(from, func(v *sentinel.View) bool { return c.w.net.TimeOf(v.Since) >= from }))
 }
 
 // mustQueueAgain reports whether a new connection has to restore a write of the client's transaction.
