@@ -1,6 +1,10 @@
 package proxy
 
-import "time"
+import (
+	"time"
+
+	"holdfast/proxy/internal/snapshot"
+)
 
 // Clocks are the times from which the limits for one master are counted, as passed in a handover.
 type Clocks struct {
@@ -72,4 +76,25 @@ func (backend *backend) recordChange(node string, now instant) {
 		}
 	}
 	backend.master.lastChange.Store(&masterChange{node, backend.masterChangedAt})
+}
+
+// export returns the clock in the handover format. c may be nil.
+func (c *holdClock) export(now instant) *snapshot.Hold {
+	if c == nil {
+		return nil
+	}
+	h := &snapshot.Hold{Elapsed: int64(c.read(now)), Accepted: uint(c.accepted)}
+	for _, m := range c.marks {
+		h.Marks = append(h.Marks, [3]uint64{uint64(m.start), m.end, uint64(m.lastSeq)})
+	}
+	return h
+}
+
+// importHoldClock returns a running clock that continues h.
+func importHoldClock(h *snapshot.Hold, now instant) *holdClock {
+	c := &holdClock{elapsed: time.Duration(h.Elapsed), updatedAt: now, running: true, accepted: int(min(h.Accepted, uint(len(h.Marks))))}
+	for _, m := range h.Marks {
+		c.marks = append(c.marks, holdMark{start: time.Duration(m[0]), end: m[1], lastSeq: uint32(m[2])})
+	}
+	return c
 }

@@ -104,6 +104,7 @@ func (l *loop) detachWithTable(s *session, table snapshot.CommandTable) (Client,
 	snap.Library, snap.SubscribedOn = s.extras().library, s.extras().subscribedOn
 	if !l.isHoldOver(s, l.now) {
 		snap.Waited = int64(s.heldFor(l.now))
+		snap.Hold = s.extras().holdClock.export(l.now)
 	}
 	if u := s.lastSend.writeUpstream; u != nil {
 		snap.WriteTarget = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}
@@ -311,6 +312,9 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 		s.lastSend.writeUpstream, s.lastSend.multipleUpstreams = &upstream{view: viewOf(snap.WriteTarget, s.backend.view)}, snap.WriteLocation == snapshot.WroteOnBoth
 	}
 	if snap.Waited > 0 {
+		if snap.Hold != nil {
+			s.editExtras().holdClock = importHoldClock(snap.Hold, l.now)
+		}
 		l.requestUpstream(s)
 		l.startHold(s, l.now.Add(-time.Duration(snap.Waited)))
 	}

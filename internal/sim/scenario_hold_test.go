@@ -11,6 +11,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/durations"
+	"holdfast/internal/sim/redismodel"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
 )
@@ -54,6 +55,26 @@ func TestCommandHeldAcrossReloadExpiresAtMaxWait(t *testing.T) {
 		s.require(s.counters().Waiting == 1, "the new process does not hold the client")
 		c.expect("-MASTERDOWN no master ")
 		s.expectTimeout(start, maxWait)
+	}, withMaxWait(maxWait))
+}
+
+// A command does not inherit the longer wait of the one before it.
+func TestReloadKeepsWaitOfEachCommand(t *testing.T) {
+	const maxWait = 3 * time.Second
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SET k 1", replyOK)
+		s.killMaster()
+		c.send("SET k 2")
+		s.net.Sleep(2 * time.Second)
+		c.send("BLPOP queue 0")
+		s.net.Sleep(100 * ms)
+		s.reloadAndWait()
+		s.first.Start(redismodel.AppendOnly)
+		c.expect(replyOK)
+		s.net.Sleep(100 * ms)
+		s.killMaster()
+		c.expectNoReply(1500 * ms)
 	}, withMaxWait(maxWait))
 }
 

@@ -57,6 +57,8 @@ type Session struct {
 
 	Table CommandTable `json:"Table,omitzero"` // set if the sender has loaded it since the reload began
 
+	Hold *Hold `json:"Hold,omitempty"` // refines Waited; releases up to 6eed6d8 ignore it
+
 	// SilentOn replaces Listener for a connection whose PROXY header has not begun. Releases up to
 	// 6eed6d8 find no listener for it, and so leave it with the sender.
 	SilentOn string `json:"SilentOn,omitempty"`
@@ -69,6 +71,13 @@ type Session struct {
 	// Encode and Decode convert these fields to and from EncodedState and Exported.
 	State   *command.State  `json:"-"`
 	Pending *inflight.Queue `json:"-"`
+}
+
+// Hold says how long each part of a client's input has waited.
+type Hold struct {
+	Elapsed  int64       `json:"Elapsed"`  // nanoseconds of all its holds
+	Marks    [][3]uint64 `json:"Marks"`    // Elapsed when a part began to wait, and the bytes in and commands of Stats at its end
+	Accepted uint        `json:"Accepted"` // how many of the Marks have that number of commands
 }
 
 // CommandTable has a node's replies to COMMAND and COMMAND DOCS.
