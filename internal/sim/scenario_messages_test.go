@@ -209,3 +209,21 @@ func TestUnansweredPingKeepsSubscriberWhenFailingFast(t *testing.T) {
 		c.doExpect("PING again", "*2\r\n"+bulkReply("pong")+bulkReply("again"))
 	}, withListener("fail_fast_after: 1s"))
 }
+
+// The node sends the message twice on one connection, and tells nobody of its new role.
+func TestDemotedMasterRepeatsMessage(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		_, publisher := s.dialPubSub()
+		c := s.dial()
+		for _, channel := range channels {
+			c.doExpect("SUBSCRIBE "+channel, "*3")
+		}
+		s.second.SetLag(100 * ms)
+		s.first.SetLag(200 * ms) // the replica gets the message while its snapshot is on the way
+		publisher.do(publisher.publish)
+		c.expect("*3")
+		s.first.ReplicaOf(s.second.Addr())
+		c.expect("*3")
+		s.net.Sleep(tick)
+	}, func(s *settings) { s.redis.SyncDelay, s.redis.LoadTime = 10*ms, 200*ms })
+}
