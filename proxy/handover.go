@@ -38,6 +38,12 @@ func (s *session) isQuiescing(now instant) bool {
 	return s.extra != nil && !s.has(outHalfCommand|outAbort) && now.Sub(s.extras().quiesceStartedAt) < quiesceTimeout
 }
 
+// leavesInputToSuccessor reports whether not even a backlog is read. A held command must be read for its
+// wait to count, as long as the backlog can still be handed over.
+func (s *session) leavesInputToSuccessor(now instant) bool {
+	return s.isQuiescing(now) && (!s.isHolding() || s.in.backlog.len()+readBufferSize > maxHandoverBacklog)
+}
+
 // ListenerFiles returns a duplicate of each listening socket, by configured address. The caller
 // must close them.
 func (p *Proxy) ListenerFiles() map[string]*os.File {

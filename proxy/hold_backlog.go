@@ -88,7 +88,7 @@ func (l *loop) fillBacklog(s *session) {
 	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval                            // unread input would have no deadline
 	waits := (isSlow || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
 	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !waits && !s.cannotBeServed() ||
-		s.has(outClosing|outAbort|outAtReplica) || s.isQuiescing(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
+		s.has(outClosing|outAbort|outAtReplica) || s.leavesInputToSuccessor(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return
 	}
 	n, full, errno := l.readFrom(s.fd, s.tls, l.buf) // a disconnect is reported by a separate event

@@ -340,3 +340,24 @@ func TestRefusedPipelineIsAnsweredDuringReload(t *testing.T) {
 		s.expectTimeout(start, 0)
 	}, withMaxWait(time.Second))
 }
+
+// A command's wait is counted from when holdfast reads it, so a reload must not delay that.
+func TestReloadKeepsReadingHeldClient(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c, old := s.dial(), s.process()
+		bytesIn := func() (n uint64) {
+			s.call(func() { n = old.proxy.Clients()[0].BytesIn })
+			return n
+		}
+		s.fenceMaster()
+		s.finishFailover()
+		c.send("SET k 1") // it is being retried, and so cannot be handed over
+		s.net.Sleep(100 * ms)
+		s.reload(s.holdfasts[0], 1)
+		s.net.Sleep(50 * ms)
+		before := bytesIn()
+		c.send("SET k 2")
+		s.net.Sleep(2 * tick)
+		s.require(bytesIn() > before, "holdfast has not read the second command")
+	}, withMaxWait(5*time.Second), requireOneReplica)
+}
