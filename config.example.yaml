@@ -113,7 +113,7 @@ listeners:
     # tunnel: bytes are forwarded unparsed, and a failover closes the clients. Cannot be
     #   combined with acknowledge, max_unreplicated, redis, password, trust and tls.
     mode: shared
-    # Overrides hold.max_wait. Keep it below the client's timeout for Redisson, Lettuce and
+    # Overrides hold.max_wait. Keep it below the client's timeout for GLIDE, Redisson, Lettuce and
     # StackExchange.Redis (docs/compatibility.md#timeouts).
     #max_wait: 2s
     # error: a command that fails in an outage gets -UNCERTAIN or -MASTERDOWN.

@@ -55,7 +55,7 @@ type ackTracker struct {
 	rights   ackRights
 	replication.Progress
 	oldest    *atomic.Pointer[unreplicatedWrite] // its part of listener.unreplicated
-	resumedAt instant                            // when view was applied
+	resumedAt instant                            // when view was applied, or a stall of the master ended
 }
 
 // ackTracker returns the tracker of the session's listener. The listener must have one, that is, it
@@ -83,7 +83,8 @@ func (l *loop) sendAckRequests() {
 }
 
 // shouldPoll reports whether a request is needed even though no session has unconfirmed replies.
-// Polling continues while the master is fenced, because the failover may be aborted.
+// Polling continues while the master is fenced, because the failover may be aborted. acks.view is the
+// last serving View, if there was one.
 func (acks *ackTracker) shouldPoll(now instant) bool {
 	return (acks.rights.checkWanted || acks.HasUnreplicated() && acks.view.Serving() || acks.replicas.lacking || acks.replicas.isOutdated(acks.view.ReplicaSet(), acks.listener)) &&
 		!acks.backend.view.MayHaveReplaced(acks.view, now.Time())

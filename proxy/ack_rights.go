@@ -68,9 +68,9 @@ func (l *loop) recordRights(acks *ackTracker, err error) {
 	}
 }
 
-// awaitsOnlyRights reports whether a session that waits for this reason needs nothing but a check of
+// awaitsOnlyAckCheck reports whether a session that waits for this reason needs nothing but a check of
 // the rights, or the first ack request under a View. Like a dial, that is part of normal service.
-func (s *session) awaitsOnlyRights(reason waitReason, now instant) bool {
+func (s *session) awaitsOnlyAckCheck(reason waitReason, now instant) bool {
 	return reason == waitReplicas && s.listener.guardsWrites && !s.isBelowMinReplicas(now) && s.ackTracker().supply(now) == supplyEnough &&
 		(!s.ackTracker().isOverdue(now) || now.Sub(s.ackTracker().resumedAt) < ackRetryDelay)
 }

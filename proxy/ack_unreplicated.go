@@ -58,6 +58,7 @@ func (l *loop) updateClock(acks *ackTracker) {
 	case l.draining && l.numSessions == 0 && !acks.isOverdue(l.now):
 		acks.oldest.Store(nil) // this loop stops, and would never see the confirmation
 		return
+	case acks.backend.silence.isOverdue(l.now): // a silent master runs no writes
 	case l == p.loops[0] && p.overlaps.Load() > 0 && acks.backend.view.Serving() && (lis.clients.Load() > 0 || p.acceptCtx.Err() == nil):
 		acks.RecordWrite(l.now.Time())
 	}
@@ -71,7 +72,7 @@ func (acks *ackTracker) isOverdue(now instant) bool {
 }
 
 // hasJustResumed reports whether the replicas have had too little time to confirm the writes from
-// before a hold or a reload, during which nobody may have asked them.
+// before a hold, a stall or a reload, during which nobody may have asked them.
 func (acks *ackTracker) hasJustResumed(now instant) bool {
 	lis := acks.listener
 	return now.Sub(acks.resumedAt) < min(time.Duration(lis.cfg.MaxUnreplicated), lis.proxy.nodeTimeout)

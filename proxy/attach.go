@@ -45,7 +45,10 @@ func (l *loop) tryAttach(s *session) {
 // auth probe.
 func (l *loop) mayAttach(s *session) bool {
 	backend := s.backend
-	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || s.wait.retry.isActive(l.now) || l.pendingAwaitReplicas(s) || l.failsFast(s) {
+	if !backend.view.Serving() || backend.view != backend.master.tracker.View() || s.wait.retry.isActive(l.now) || l.pendingAwaitReplicas(s) {
+		return false
+	}
+	if l.failsFast(s) && !s.state.Subscribed() { // a new master's View may precede the end of failing fast, and subscribers must be first
 		return false
 	}
 	return (backend.priority.isOver(l.now) || s.hasReconnectPriority()) && l.ensureAuthProbed(s)

@@ -32,7 +32,7 @@ const (
 type backoff struct {
 	until    instant
 	failures int32 // in a row
-	refusals int32 // how many of them were refusals; a reset of failures resets it too
+	refusals int32 // how many of them were refusals; fail lowers it after a reset of failures
 }
 
 func (b *backoff) isActive(now instant) bool { return now < b.until }

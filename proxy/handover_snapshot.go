@@ -177,8 +177,8 @@ func (p *Proxy) Adopt(c Client) error {
 	return resume()
 }
 
-// Accept checks whether a client can be resumed here. To resume it, call
-// resume once. If resume returns an error, the caller still owns the descriptors.
+// Accept checks whether a client can be resumed here, and takes a command table that comes with it. To
+// resume the client, call resume once. If resume returns an error, the caller still owns the descriptors.
 func (p *Proxy) Accept(c Client) (resume func() error, err error) { return p.acceptSnapshot(c, false) }
 
 // acceptSnapshot implements Accept. handoverRefused marks a client that a new process has refused,
@@ -298,7 +298,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 	if snap.Upstream != nil {
 		l.restoreUpstream(s, files[1], snap.Upstream, pending)
 	} else if s.pending = pending; s.state.Subscribed() && !lostUpstream {
-		s.editExtras().gap = &subscriptionGap{view: s.backend.view, inReload: s.backend.view.Serving() && l.proxy.overlaps.Load() > 0}
+		s.editExtras().gap = &subscriptionGap{view: s.backend.view, inReload: s.backend.view.Serving() && l.isReloading()}
 	}
 	if len(lis.networks()) > 0 && !lis.checkNetworks(s.endpoints().Peer) { // the networks may have changed
 		l.closeSession(s, closeDenied)

@@ -110,6 +110,14 @@ func (lis *listener) maxWait() time.Duration {
 	return lis.proxy.listenerHolds[lis.index].Wait(lis.master.tracker.DownAfter())
 }
 
+// replicaWait returns for how long after a promotion writes wait for the new master's replicas.
+func (lis *listener) replicaWait() time.Duration {
+	if limit := time.Duration(lis.cfg.FailFastAfter); limit > 0 {
+		return min(lis.maxWait(), limit)
+	}
+	return lis.maxWait()
+}
+
 // waitTimeout returns how long a command of the session may wait. The limit is max_wait while there
 // is no master. It is at least sentinel.timeout while the command waits for a connection to a
 // serving master, or for the replies to earlier commands.

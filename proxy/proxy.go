@@ -51,6 +51,7 @@ type Proxy struct {
 	lastEventID     atomic.Uint64 // id of the last event announced to clients
 	draining        atomic.Bool
 	overlaps        atomic.Int32 // calls of BeginOverlap that have not ended
+	overlapBeganAt  atomic.Int64 // the instant of the last call
 	clients         atomic.Int64
 	relays          atomic.Int64 // TLS connections that this process relays to a newer one
 	relayedClients  relayedClientCounts

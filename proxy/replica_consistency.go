@@ -61,6 +61,7 @@ func (l *loop) newReadPosition(backend *backend) *readPosition {
 // end is called, replicas only answer reads that are as new as the master's data, because the writes
 // of the other process are unknown.
 func (p *Proxy) BeginOverlap() (end func()) {
+	p.overlapBeganAt.Store(int64(readClock()))
 	p.overlaps.Add(1)
 	p.loops[0].signal() // see updateClock
 	return func() {

@@ -54,7 +54,8 @@ func (in *clientInput) abortContinues(hasMaster bool) bool {
 	case abort.multi == multiOnly || abort.stateLost:
 		return in.mayHaveMore || len(in.buf) > 0 || in.partial == partialDiscarded
 	}
-	return in.hasUnparsed() || in.backlog.len() > 0 || in.mayHaveMore && !hasMaster
+	midExpired := in.partial == partialDiscarded && in.abort.reply != inflight.ReplyHoldFull // what follows may have waited in the client's socket
+	return in.hasUnparsed() || in.backlog.len() > 0 || (in.mayHaveMore || midExpired) && !hasMaster
 }
 
 // hasMaster reports whether the session's next command is unlikely to be held.
@@ -82,7 +83,8 @@ func (l *loop) abortCommand(s *session, r command.Route) {
 	s.in.command = r.ID
 	s.recordAborted(r.Kind, r.Lasts)
 	l.replySynthetic(s, s.in.abort.reply)
-	if s.in.abort == (pipelineAbort{reply: inflight.ReplyPipelineAborted}) && s.in.backlog.len() == 0 && l.hasMaster(s) && !s.needsAuthProbe() {
+	isRest := s.in.abort.reply == inflight.ReplyPipelineAborted || s.in.abort.reply == inflight.ReplyFailFast && !l.failsFast(s)
+	if isRest && s.in.abort == (pipelineAbort{reply: s.in.abort.reply}) && s.in.backlog.len() == 0 && l.hasMaster(s) && !s.needsAuthProbe() {
 		s.in.abort = pipelineAbort{} // the next command does not depend on a refused one
 	}
 }

@@ -53,7 +53,7 @@ func (l *loop) advance(s *session) {
 		until = l.now // see onDeadline
 	}
 	l.setDeadline(s, until)
-	if s.awaitsOnlyRights(reason, l.now) { // like a dial, the check does not count towards hold.max_bytes
+	if s.awaitsOnlyAckCheck(reason, l.now) { // like a dial, the check does not count towards hold.max_bytes
 		s.ackTracker().rights.checkWanted, reason = true, waitUpstream
 	}
 	s.wait.reason = reason
@@ -82,7 +82,7 @@ func (l *loop) unblock(s *session, reason waitReason) {
 func (l *loop) onPeerClosed(s *session, reason waitReason) {
 	u := s.upstream
 	noReplyDue := u == nil || u.isExclusive() && !s.listener.tunnel && !s.pending.CurrentFullySent()
-	if s.wasTurnedAway(l.now) || reason == waitReplicas && !s.awaitsOnlyRights(reason, l.now) || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
+	if s.wasTurnedAway(l.now) || reason == waitReplicas && !s.awaitsOnlyAckCheck(reason, l.now) || reason.holdsCommands() && noReplyDue && !s.backend.master.tracker.View().Serving() {
 		l.closeAfterFlush(s, closeClientGone)
 	} else {
 		s.propagateEOF()

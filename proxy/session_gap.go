@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"time"
+
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/snapshot"
@@ -34,10 +36,18 @@ func (l *loop) isBackTooLate(s *session, v *sentinel.View) bool {
 	switch {
 	case gap == nil:
 		return false
-	case gap.inReload, l.proxy.overlaps.Load() > 0, gap.inService && sameMaster(gap.view, v):
+	case gap.inReload, l.isReloading(), gap.inService && sameMaster(gap.view, v):
 		return true
 	}
 	return used != nil && used.Seq > gap.view.Seq && (gap.view.Seq > 0 || used.Master == v.Master)
+}
+
+// maxReloadTime is how long two processes count as one holdfast. Clients can stay behind for hours, and
+// that is no reason to close all subscribers in each failover.
+const maxReloadTime = 20 * time.Second
+
+func (l *loop) isReloading() bool {
+	return l.proxy.overlaps.Load() > 0 && l.now.Sub(instant(l.proxy.overlapBeganAt.Load())) < maxReloadTime
 }
 
 // maxFinalReads limits readLastMessages, because the old master may keep sending.

@@ -63,9 +63,9 @@ func (s *session) isReplyDue(now instant) bool {
 }
 
 // checkMaster asks the master for a reply, which may be an error. It returns false if another command
-// could change the meaning of the client's, or if the client would miss messages when its write expires.
+// could change the meaning of the client's, or is not allowed in its state.
 func (l *loop) checkMaster(s *session) bool {
-	if s.state.Transient() || !s.state.Known() || s.pin.permanent || s.state.Subscribed() || s.state.Monitors() {
+	if s.state.Transient() || !s.state.Known() || s.pin.permanent || s.state.Subscribed() && !s.state.RESP3() || s.state.Monitors() {
 		return false
 	}
 	l.enqueueInternal(s, cmdOrderCheck) // unlike PING, it needs no right, so it adds nothing to ACL LOG
@@ -106,6 +106,11 @@ func (l *loop) onSentToMaster(s *session) {
 // onHeardFromMaster ends a silence, and wakes the sessions whose writes were deferred.
 func (l *loop) onHeardFromMaster(backend *backend) {
 	si := &backend.silence
+	if si.askedAt != 0 && l.now.Sub(si.askedAt) > silenceThreshold {
+		for _, acks := range backend.ackTrackers {
+			acks.resumedAt = l.now
+		}
+	}
 	si.recordHeard(l.now)
 	if !si.hasDeferred {
 		return

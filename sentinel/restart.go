@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"holdfast/internal/borrowed"
 	"holdfast/internal/replicalimit"
 	"holdfast/sentinel/internal/machine"
 )
@@ -36,7 +37,11 @@ func (t *Tracker) probeAndCompare(ctx context.Context, addr string, baseline mac
 	p := t.probe(ctx, addr)
 	t.recordGreeting(p)
 	if p.Status == machine.StatusMaster && baseline.NeedsReplicas(p) {
-		p.Restart = t.prober.queryAfterRestart(ctx, addr, baseline.Replicas)
+		queries := t.prober
+		if !p.LoginRefused { // clients' logins go to replicas only if holdfast's own is out of date
+			queries.borrowed = new(borrowed.Access)
+		}
+		p.Restart = queries.queryAfterRestart(ctx, addr, baseline.Replicas)
 	}
 	if ctx.Err() != nil {
 		return machine.Probe{} // discard the result of a cancelled probe

@@ -12,8 +12,8 @@ import (
 // passwords, which a restarted node would lack.
 //
 // Groups that share a router_id stay apart, because their addresses differ. The password never
-// stopped an attacker on the link, who can take the addresses by ARP. It does stop one behind a
-// router, who cannot read it, so a routed advert without it cannot move the addresses.
+// stopped an attacker on the link, who can take the addresses by ARP. One behind a router cannot
+// read it, so a routed advert without it never displaces a master. It only keeps a backup waiting.
 
 // onOtherPassword handles an advert that differs from this instance only in its password. The
 // sender may be keepalived or an earlier release, which discard this node's adverts.

@@ -107,7 +107,7 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 			return correct
 		}
 		early := func(p *process) bool {
-			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at), cmd.issuedAt)+c.maxWait()
+			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at)+c.replicaWait(), cmd.issuedAt+c.maxWait())
 		}
 		return correct.when(!early(c.process) && !slices.ContainsFunc(c.formerProcesses, early)).
 			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept()))

@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"cmp"
 	"time"
 
 	"holdfast/config"
@@ -74,4 +75,9 @@ func (w *world) checkFailFast(c *client) {
 		c.stuck = true
 		w.violate("fail-fast", "%v has waited for %v, in an outage of %v", cmd, waited, p.outage.atLeast)
 	}
+}
+
+// replicaWait returns how long a new master gets to find its replicas.
+func (c *client) replicaWait() time.Duration {
+	return min(c.maxWait(), cmp.Or(time.Duration(c.listener.FailFastAfter), never))
 }

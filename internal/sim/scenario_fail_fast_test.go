@@ -147,3 +147,48 @@ func TestReloadKeepsFailingFast(t *testing.T) {
 		s.expectFailingFast(c)
 	}, withFailFast)
 }
+
+// The seed decides whether a loop first learns of the new master, or of the end of the outage.
+func TestSubscriberOutlastsFailingFast(t *testing.T) {
+	for seed := range uint64(8) {
+		runScenario(t, config.Shared, func(s *scenario) {
+			c, publisher := s.dial(), s.dialListener(1)
+			c.doExpect("SUBSCRIBE news", "*3")
+			s.fenceMaster()
+			publisher.send("PUBLISH news 1")
+			s.net.Sleep(2 * failFastAfter)
+			s.finishFailover()
+			publisher.expect(":1")
+			c.expect("*3\r\n$7\r\nmessage")
+		}, withFailFast, func(s *settings) { s.network.Seed, s.listeners = seed+1, append(s.listeners, "mode: shared") })
+	}
+}
+
+func TestFailFastLimitsWaitForReplicas(t *testing.T) {
+	for name, needsReplica := range map[string]option{"min-replicas-to-write": requireOneReplica, "acknowledge": withListener("acknowledge: 1")} {
+		t.Run(name, func(t *testing.T) {
+			runScenario(t, config.Shared, func(s *scenario) {
+				c := s.dial()
+				c.doExpect("SET k 1", "+OK")
+				s.failOverWithoutReplica(func() {})
+				start := s.net.Now()
+				c.doExpect("SET k 2", "-NOREPLICAS")
+				c.doExpect("SET k 3", "-NOREPLICAS")
+				s.expectElapsed(start, failFastAfter-200*ms, failFastAfter+100*ms)
+			}, withFailFast, needsReplica)
+		})
+	}
+}
+
+func TestCommandAfterFailedTransactionRuns(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("PING", "+PONG")
+		s.fenceMaster()
+		c.send("MULTI", "SET k 1")
+		c.expect(textFailFast, textFailFast)
+		s.finishFailover()
+		c.send("SET k 2", "EXEC", "GET k")
+		c.expect("-MASTERDOWN", "-MASTERDOWN", "$-1")
+	}, withFailFast)
+}

@@ -314,12 +314,13 @@ func TestNoReplicasRetryIsDelayedOnNewUpstream(t *testing.T) {
 		c.doExpect("SET k 1", replyOK)
 		s.fenceMaster()
 		s.finishFailover()
-		sent := s.watchCommands(s.second, "BLPOP")
-		c.send("BLPOP q 1", "HELLO 3", "HELLO 2")
+		sent := s.watchCommands(s.second, "SET")
+		c.send("SET k 2", "CLIENT SETNAME a") // its state rules out a retry on the same connection
 		s.await("the first attempt", func() bool { return len(sent()) > 0 })
-		c.socket.CloseWrite()
 		c.expectNoReply(200 * ms)
-		s.require(len(sent()) >= 2 && len(sent()) <= 5, "BLPOP was sent %d times in 200ms, want every 50ms", len(sent()))
+		s.require(len(sent()) >= 2 && len(sent()) <= 5, "SET was sent %d times in 200ms, want every 50ms", len(sent()))
+		c.socket.CloseWrite()
+		c.expectClosed()
 	}, withMaxWait(2*time.Second))
 }
 

@@ -207,3 +207,34 @@ func TestPopOfDepartedClientDoesNotWaitForFullMaster(t *testing.T) {
 		s.require(len(sent[0].attempts) == 0, "%v was sent", sent[0])
 	}, withMaxWait(5*time.Second))
 }
+
+func TestClientThatStaysBehindClosesNoSubscriber(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SUBSCRIBE news", "*3")
+		s.dialListener(1).doExpect("PING", "+PONG")
+		s.reload(s.holdfasts[0], 1)
+		s.net.Sleep(25 * time.Second)
+		s.fenceMaster()
+		s.finishFailover()
+		s.dial().doExpect("PUBLISH news 1", ":1")
+		c.expect("*3\r\n$7\r\nmessage")
+	}, func(s *settings) { s.listeners = append(s.listeners, "mode: tunnel") })
+}
+
+func TestReloadInStallIsNotUnreplicated(t *testing.T) {
+	runScenario(t, config.Shared, func(s *scenario) {
+		reader, writer := s.dial(), s.dial()
+		reader.doExpect("PING", "+PONG")
+		writer.doExpect("SET k 1", "+OK")
+		s.net.Sleep(time.Second)
+		s.first.Freeze()
+		reader.send("GET k")
+		s.net.Sleep(tick)
+		writer.send("SET k 2")
+		s.reload(s.holdfasts[0], 1)
+		s.net.Sleep(1500 * ms)
+		s.first.Thaw()
+		writer.expect("+OK")
+	}, withListener("max_unreplicated: 500ms"))
+}

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// read returns the texts of the matching files that are tests, or that are not.
+// read returns the texts of the matching files that are not tests.
 func read(t *testing.T, pattern string) string {
 	paths, err := filepath.Glob(pattern)
 	if err != nil || len(paths) == 0 {
