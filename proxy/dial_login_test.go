@@ -15,6 +15,7 @@ func TestRefusedProbesBorrowOrAreReported(t *testing.T) {
 	admin.doExpect(ok, "ACL", "SETUSER", "own", "on", ">old", "~*", "+@all")
 	admin.doExpect(ok, "ACL", "SETUSER", "restricted", "on", ">word", "~*", "+@all", "-info")
 	admin.doExpect(ok, "ACL", "SETUSER", "app", "on", ">word", "~*", "+@all")
+	admin.doExpect(ok, "ACL", "SETUSER", "default", "-info") // a connection remains that user after a refused login
 	env := newTestEnv(t, master.Addr, func(cfg *config.Config) { cfg.Redis.Login = config.Login{Username: "own", Password: "old"} })
 	await := func(way string, unchecked bool) {
 		t.Helper()

@@ -84,6 +84,8 @@ func (w *world) judgeInterruption(cmd *command, a *attempt) verdict {
 		return exemptAs("ran-out-of-order")
 	case !unanswered:
 		return violation
+	case c.mayFailFast(a.at):
+		return correct
 	case c.listener.Mode == config.Shared && (cmd.blocks() || a.ClosedAt()-a.at >= a.by.nodeTimeout()-sampleInterval) && c.metFullNode(a.ClosedAt()):
 		return exemptAs("full-master")
 	case c.leftUnidentified(a.upstream):
