@@ -104,7 +104,7 @@ func (l *loop) detachWithTable(s *session, table snapshot.CommandTable) (Client,
 	snap.Library, snap.SubscribedOn = s.extras().library, s.extras().subscribedOn
 	if !l.isHoldOver(s, l.now) {
 		snap.Waited = int64(s.heldFor(l.now))
-		snap.Hold = s.extras().holdClock.export(l.now)
+		snap.Hold = s.holdClock().export(l.now)
 	}
 	if u := s.lastSend.writeUpstream; u != nil {
 		snap.WriteTarget = &snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}

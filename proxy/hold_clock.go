@@ -24,9 +24,17 @@ type holdMark struct {
 	lastSeq uint32        // the sequence number of its last command
 }
 
+// holdClock returns the session's clock, or nil. Every command gets here, so it avoids the copy of extras.
+func (s *session) holdClock() *holdClock {
+	if s.extra == nil {
+		return nil
+	}
+	return s.extra.holdClock
+}
+
 // heldFor returns for how long the session's oldest command has been held in total.
 func (s *session) heldFor(now instant) time.Duration {
-	switch c := s.extras().holdClock; {
+	switch c := s.holdClock(); {
 	case c != nil:
 		for i, m := range c.marks {
 			if i >= c.accepted || !s.isAnswered(m.lastSeq) {
@@ -51,13 +59,13 @@ func (c *holdClock) read(now instant) time.Duration {
 // isHoldOver reports whether the session has had a master for so long that its earlier holds no longer
 // count. Otherwise a command that blocks for days would expire in a short failover.
 func (l *loop) isHoldOver(s *session, now instant) bool {
-	c := s.extras().holdClock
+	c := s.holdClock()
 	return c != nil && !c.running && now.Sub(c.updatedAt) > l.servingTimeout(s)
 }
 
 // runHoldClock marks the input that has arrived during a hold.
 func (l *loop) runHoldClock(s *session) {
-	c := s.extras().holdClock
+	c := s.holdClock()
 	switch {
 	case c == nil || c.running:
 	case l.isHoldOver(s, s.wait.since):
@@ -92,7 +100,7 @@ func (l *loop) runHoldClock(s *session) {
 // stopHoldClock stops the clock of a session that is not held, and frees it once all commands that
 // were held are answered.
 func (l *loop) stopHoldClock(s *session) {
-	c := s.extras().holdClock
+	c := s.holdClock()
 	if c == nil || s.isHolding() {
 		return
 	}
@@ -117,7 +125,7 @@ func (c *holdClock) dropAnswered(s *session) {
 // numberHeldInput gives a lastSeq to the marks whose input is accepted, and reports whether others
 // remain. unparsed is the size of the input that is neither accepted nor in the backlog.
 func (s *session) numberHeldInput(unparsed int) (more bool) {
-	c := s.extras().holdClock
+	c := s.holdClock()
 	if c == nil {
 		return false
 	}

@@ -14,7 +14,7 @@ import (
 // of the pending queue, and wakes the session. It returns false if the session is closed, or
 // will be because a command has failed.
 func (l *loop) sendSyntheticReplies(s *session) bool {
-	if s.wait.reason != waitInput || !s.awaitsOnlyInput() || s.extras().holdClock != nil {
+	if s.wait.reason != waitInput || !s.awaitsOnlyInput() || s.holdClock() != nil {
 		l.wake(s)
 	}
 	if s.has(blocksOwnOutput) {
