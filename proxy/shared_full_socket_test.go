@@ -107,6 +107,7 @@ func (env *testEnv) fillSharedUpstream() (clients []*client, value string) {
 	env.t.Helper()
 	env.ignoreSilence()
 	value = strings.Repeat("v", 60000)
+	before := env.counters().Accepted
 	for full := false; !full; full = env.anySharedWriteBlocked() {
 		if len(clients) > 2000 {
 			env.t.Fatal("the upstream socket did not fill")
@@ -122,7 +123,7 @@ func (env *testEnv) fillSharedUpstream() (clients []*client, value string) {
 		c.sendCommand("SET", fmt.Sprint("k", len(clients)), fmt.Sprint(len(clients), value))
 		clients = append(clients, c)
 	}
-	eventually(env.t, "all commands to be accepted", func() bool { return env.counters().Accepted >= uint64(len(clients)) })
+	eventually(env.t, "all commands to be accepted", func() bool { return env.counters().Accepted >= before+uint64(len(clients)) })
 	return clients, value
 }
 

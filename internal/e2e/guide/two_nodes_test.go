@@ -87,6 +87,7 @@ func TestDeadUpstreamsAreDetected(t *testing.T) {
 			t.Errorf("write on a dead upstream: %v, want UNCERTAIN", err)
 		}
 		t.Logf("write failed after %v", time.Since(start))
+		env.must(c.Ping(t.Context()).Err()) // until the master answers, the next write would not be sent
 	}
 	env.must(c.Set(t.Context(), "elsewhere", "3", 0).Err())
 	env.must(c.Get(t.Context(), "elsewhere").Err())

@@ -103,10 +103,11 @@ func reloadDuringFailover(t *testing.T, tree, release binary) {
 			d.do("CONFIG", "SET", "replica-priority", "100")
 			must(t, d.holdfast.Await(t.Context(), func() error {
 				// The Sentinel may fail over by itself, and then has no replica for a second failover.
-				if d.do("ROLE").([]any)[0] == "master" {
-					return nil
+				role, err := d.master.Do(t.Context(), "ROLE")
+				if err != nil || role.([]any)[0] == "master" { // the promotion closes all connections
+					return err
 				}
-				_, err := d.cluster.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", d.cluster.MasterName())
+				_, err = d.cluster.Sentinels[0].Do(t.Context(), "SENTINEL", "FAILOVER", d.cluster.MasterName())
 				return err
 			}))
 			must(t, d.holdfast.AwaitReady(t.Context()))
