@@ -16,6 +16,7 @@ func TestDisconnectDuringLargeReplyDoesNotAffectOthers(t *testing.T) {
 	for _, size := range []int{1000, maxBufferedReply - 10, maxBufferedReply + 10, 1 << 20, 5 << 20} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			env, a, _ := newTwoNodeEnv(t)
+			env.ignoreSilence()
 			value := strings.Repeat("m", size)
 			halfSent, sendRest := make(chan struct{}), make(chan struct{})
 			a.Handle("GET", func(c *redistest.Conn, args []string) {
