@@ -230,6 +230,7 @@ func TestRefusalOnSharedUpstreamRecoversAllClients(t *testing.T) {
 	skipUnlessShared(t)
 	disableStallRerouting(t)
 	env, a, b := newTwoNodeEnv(t)
+	env.ignoreSilence()
 	gate := env.gateCommand(a, "ECHO", redistest.Raw("$4\r\nslow\r\n"))
 	first, clients := env.dial(), env.dialMany(30)
 	first.send(encodeCommand("ECHO first"))
@@ -278,6 +279,7 @@ func TestMalformedReplyClosesSharedUpstream(t *testing.T) {
 	for _, malformed := range []string{"HTTP/1.1 400 Bad Request\r\n\r\n", "$5\r\nabcdefgh\r\n", "*2\r\n$1\r\na\r\nxyz\r\n"} {
 		t.Run(strings.TrimSpace(malformed[:3]), func(t *testing.T) {
 			env, a, _ := newTwoNodeEnv(t)
+			env.ignoreSilence()
 			gate := env.gateCommand(a, "GET", redistest.Sequence(redistest.Raw(malformed), redistest.Raw("$2\r\nok\r\n")))
 			first := env.dial()
 			first.send(encodeCommand("GET first"))
