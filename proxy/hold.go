@@ -151,6 +151,9 @@ func (l *loop) rejectWaiting(s *session, reply inflight.Reply) {
 	}
 	s.in.abort.reply = reply
 	s.wait.retry.failures = 0 // they were made for the rejected commands
+	if reply == inflight.ReplyHoldExpired {
+		s.wait.retry.until = 0
+	}
 	for e := range s.pending.All() {
 		switch {
 		case e.Kind == command.LocalReply:

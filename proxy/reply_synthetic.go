@@ -68,6 +68,8 @@ func holdExpiredError(s *session, now instant) []byte {
 		missing, reason = "master with enough replicas", s.describeAwaitedReplicas(now)
 	} else if v.Serving() && s.dialError() == "" && s.backend.silence.isOverdue(now) {
 		missing, reason = "connection to the "+missing, v.Master+" does not reply"
+	} else if v.Serving() && s.dialError() == "" && v.ReplicaSet().BelowMinReplicas {
+		missing, reason = "master with enough replicas", v.Master+" has fewer replicas than min-replicas-to-write"
 	} else if v.Serving() {
 		missing, reason = "connection to the "+missing, cmp.Or(s.dialError(), v.Master+" did not accept a connection in time")
 	}

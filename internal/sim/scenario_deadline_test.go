@@ -116,3 +116,16 @@ func TestUnreadPipelineExpiresWithItsFirstCommand(t *testing.T) {
 		s.first.Thaw()
 	}, withSection("hold: {max_wait: 1s, max_bytes: 64KiB}"))
 }
+
+func TestBackoffEndsWithItsExpiredCommand(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("SET k 1", "+OK")
+		s.failOverWithoutReplica(func() {})
+		c.send("MULTI", "SET k 2", "EXEC")
+		c.expect("+OK", "-MASTERDOWN no master with enough replicas", "-MASTERDOWN")
+		start := s.net.Now()
+		c.doExpect("GET k", "$1")
+		s.expectElapsed(start, 0, 2*tick)
+	}, withMaxWait(2*time.Second), requireOneReplica)
+}
