@@ -70,6 +70,9 @@ func (w *world) checkFailFast(c *client) {
 	if p != c.holdfast.current || c.movedAt >= cmd.issuedAt {
 		slack += handoverPause
 	}
+	if c.tunnel() && c.lastReplyAt >= c.pending[c.complete-1].writtenAt { // unparsed traffic does not show that more replies are due
+		return
+	}
 	mayUseReplica := c.listener.Reads != config.FromMaster && !cmd.writes()
 	if waited := now - max(cmd.writtenAt, c.resumedAt); waited > slack && p.outage.atLeast > limit+slack && !mayUseReplica {
 		c.stuck = true

@@ -199,7 +199,10 @@ func (w *world) promotedWithin(s *subscription, d time.Duration) bool {
 // ranOnOtherMaster reports whether a message ran on a node that had been replaced, or whose promotion
 // was not kept, while the subscriber used another.
 func (w *world) ranOnOtherMaster(g gap) bool {
-	if g.before.node == g.run.node || g.after != nil && g.after.node == g.run.node {
+	promotedLater := func(f *failover) bool {
+		return f.New == g.run.node && g.run.at < f.promotedAt && f.promotedAt <= g.after.at
+	}
+	if g.before.node == g.run.node || g.after != nil && g.after.node == g.run.node && !slices.ContainsFunc(w.failovers, promotedLater) {
 		return false
 	}
 	for _, f := range slices.Backward(w.failovers) {

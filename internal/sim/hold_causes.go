@@ -208,7 +208,7 @@ func (c *client) mayBeHeld(since time.Duration) bool {
 	return c.lackedMaster(since-resumeTime) || c.lackedReplicas(c.neededReplicas(), since-attachTime, never) || c.passwordChanged() || c.metFullNode(since-slotTime) ||
 		c.process.mayAwaitScriptCheck(since) || c.hadMaster(since-backoffTime, func(m *node) bool {
 		return c.holdfast.couldNotUse(m, since-backoffTime) || m.wasReplica(since-backoffTime) ||
-			m.wasPaused(since) && c.mustQueueAgain() || c.w.requests && c.process.mayAwaitRestartCheck(m, since-probeTime)
+			m.wasPaused(since) && c.mustQueueAgain() || c.process.mayAwaitRestartCheck(m, since-probeTime)
 	})
 }
 
