@@ -163,6 +163,10 @@ func TestOlderReplicaDoesNotConfirm(t *testing.T) {
 	a.Handle("ROLE", redistest.Raw(array(bulk("master"), integer(100), array(array(bulk(host), bulk(port), bulk("100"))))))
 	a.Update(func(st *redistest.NodeState) { st.Replicas = []string{older.Addr()} })
 	env.announceReplicas(nil, &redistest.Node{Name: "older", Addr: older.Addr()})
+	eventually(t, "the older replica to replace the first one", func() bool {
+		replicas := env.tracker.View().Replicas()
+		return len(replicas) == 1 && replicas[0].Address == older.Addr() && replicas[0].Older
+	})
 	c.retryUntilPrefix("-NOREPLICAS not enough replicas are connected to the master: 0 connected", "SET", "k", "2")
 	if r := env.tracker.View().Replicas()[0]; !r.Older || r.Fit(&config.Listener{}) {
 		t.Errorf("replica = %+v, want one that is older and not fit for reads", r)
