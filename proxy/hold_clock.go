@@ -1,6 +1,10 @@
 package proxy
 
-import "time"
+import (
+	"time"
+
+	"holdfast/proxy/internal/sys"
+)
 
 // A client can be held several times before a command is answered, as when a new master fails too.
 // The holds of each command add up, so that its wait does not start again.
@@ -88,13 +92,22 @@ func (l *loop) runHoldClock(s *session) {
 	if c.dropAnswered(s); len(c.marks) == 0 { // the oldest command may not have been read yet
 		c.marks, c.accepted = append(c.marks, holdMark{start: first, lastSeq: s.stopwatch.answered + 1}), 1
 	}
-	switch last := &c.marks[len(c.marks)-1]; {
-	case last.end == s.stats.bytesIn:
+	switch last, end := &c.marks[len(c.marks)-1], s.receivedBytes(); {
+	case last.end >= end:
 	case c.accepted < len(c.marks) && last.start/tickInterval == start/tickInterval:
-		last.start, last.end = start, s.stats.bytesIn
+		last.start, last.end = start, end
 	default:
-		c.marks = append(c.marks, holdMark{start: start, end: s.stats.bytesIn})
+		c.marks = append(c.marks, holdMark{start: start, end: end})
 	}
+}
+
+// receivedBytes returns the size of the client's input so far, including what hold.max_bytes keeps in
+// the socket. With TLS, that part includes the overhead of its records.
+func (s *session) receivedBytes() uint64 {
+	if !s.in.mayHaveMore || s.in.socketDrained {
+		return s.stats.bytesIn
+	}
+	return s.stats.bytesIn + uint64(sys.UnreadBytes(s.fd))
 }
 
 // stopHoldClock stops the clock of a session that is not held, and frees it once all commands that

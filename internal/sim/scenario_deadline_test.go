@@ -129,3 +129,25 @@ func TestBackoffEndsWithItsExpiredCommand(t *testing.T) {
 		s.expectElapsed(start, 0, 2*tick)
 	}, withMaxWait(2*time.Second), requireOneReplica)
 }
+
+// Near hold.max_bytes, held input stays in its socket.
+func TestUnreadCommandHasOneDeadline(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		large, c := s.dial(), s.dial()
+		large.doExpect("PING", "+PONG")
+		s.first.Freeze()
+		large.send("GET k")
+		s.fenceMaster()
+		large.send("SET large " + padding)
+		s.net.Sleep(tick)
+		start := s.net.Now()
+		c.send("GET k", "BLPOP q 0")
+		s.net.Sleep(time.Second)
+		s.finishFailover()
+		c.expect("$-1")
+		s.net.Sleep(tick)
+		s.second.Kill()
+		c.expect("-UNCERTAIN")
+		s.expectElapsed(start, 3*time.Second, 3*time.Second+10*tick) // the new master had it for a while
+	}, withSection("hold: {max_wait: 3s, max_bytes: 64KiB}"))
+}

@@ -173,6 +173,12 @@ func UnackedBytes(fd int) (n int) {
 	return n
 }
 
+// UnreadBytes is the ioctl SIOCINQ.
+func UnreadBytes(fd int) (n int) {
+	withSocket(fd, func(s *Socket) { n = len(s.in) })
+	return n
+}
+
 // Retransmits returns tcpi_retransmits.
 func Retransmits(fd int) (n int) {
 	withSocket(fd, func(s *Socket) { n = s.retransmits })

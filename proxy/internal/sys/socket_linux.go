@@ -93,9 +93,14 @@ func SocketPair() (localFD, peerFD int, err error) {
 
 // UnackedBytes returns how many written bytes the peer's TCP stack has not acknowledged (tcp(7),
 // SIOCOUTQ).
-func UnackedBytes(fd int) int {
+func UnackedBytes(fd int) int { return queueSize(fd, syscall.TIOCOUTQ) }
+
+// UnreadBytes returns how many bytes have arrived and were not read yet (tcp(7), SIOCINQ).
+func UnreadBytes(fd int) int { return queueSize(fd, syscall.TIOCINQ) }
+
+func queueSize(fd int, request uintptr) int {
 	var n int32
-	if _, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, uintptr(fd), syscall.TIOCOUTQ, uintptr(unsafe.Pointer(&n))); errno != 0 {
+	if _, _, errno := syscall.RawSyscall(syscall.SYS_IOCTL, uintptr(fd), request, uintptr(unsafe.Pointer(&n))); errno != 0 {
 		return 0
 	}
 	return int(n)

@@ -44,6 +44,7 @@ func Dup(int) (int, error)                   { return -1, errNotLinux }
 func Read(int, []byte) (int, syscall.Errno)  { return 0, syscall.ENOSYS }
 func Write(int, []byte) (int, syscall.Errno) { return 0, syscall.ENOSYS }
 func Close(int)                              {}
+func UnreadBytes(int) int                    { return 0 }
 func UnackedBytes(int) int                   { return 0 }
 func ResetOnClose(int)                       {}
 func Writable(int) bool                      { return false }

@@ -42,6 +42,7 @@ func PeerClosed(fd int) bool                      { return simnet.PeerClosed(fd)
 func Dup(fd int) (int, error)                     { return simnet.Dup(fd), nil }
 func Close(fd int)                                { simnet.Close(fd) }
 func FileConn(fd int) (net.Conn, error)           { return simnet.FileConn(fd), nil }
+func UnreadBytes(fd int) int                      { return simnet.UnreadBytes(fd) }
 func UnackedBytes(fd int) int                     { return simnet.UnackedBytes(fd) }
 func Retransmits(fd int) int                      { return simnet.Retransmits(fd) }
 func ResetOnClose(fd int)                         { simnet.ResetOnClose(fd) }
