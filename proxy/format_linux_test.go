@@ -108,8 +108,16 @@ func newFormatLoop(t *testing.T) *loop {
 	l := p.loops[0]
 	l.now = readClock()
 	t.Cleanup(l.shutdown)
+	for _, m := range l.proxy.masters {
+		m.tracker = unchangedNodes{m.tracker}
+	}
 	return l
 }
+
+// unchangedNodes stands in for the probes of a tracker that does not run.
+type unchangedNodes struct{ viewSource }
+
+func (unchangedNodes) Unchanged(string, time.Time, time.Time) bool { return true }
 
 // clientSample describes a session by how it differs from a new one.
 type clientSample struct {
@@ -131,7 +139,7 @@ func (c clientSample) newSession(t *testing.T, l *loop) *session {
 		c.setup(s)
 	}
 	if u := s.upstream; u != nil {
-		u.fd = peer
+		u.fd, u.backend = peer, s.backend
 	}
 	return s
 }

@@ -115,6 +115,7 @@ func (l *loop) detachWithTable(s *session, table snapshot.CommandTable) (Client,
 	}
 	if u := s.upstream; u.isExclusive() {
 		snap.Upstream = &snapshot.Upstream{Process: snapshot.Process{Node: u.view.Master, RunID: u.view.RunID}, ID: u.id, RoleVerified: u.roleVerified, Tainted: u.tainted || s.usesProxyLogin(), Unblock: uint8(u.unblock), In: u.in}
+		snap.Upstream.Reconfigured = !u.nodeUnchanged(l.now.Add(-maxProbeAge))
 		c.Files = append(c.Files, u.fd)
 	}
 	var tlsRelay *relay
@@ -335,6 +336,9 @@ func (l *loop) restoreUpstream(s *session, fd int, saved *snapshot.Upstream, pen
 		return
 	}
 	u.tainted, u.unblock, u.in, u.stateVersion, u.readPending = saved.Tainted || s.usesProxyLogin(), unblockState(saved.Unblock), saved.In, s.state.Version(), true
+	if saved.Reconfigured {
+		u.openedAt = 0 // before this process's first probe
+	}
 	u.scanner.Scan(u.in) // restore the scanner's position in the partial reply
 	l.attachTo(s, u)
 	s.pending, s.lastSend.writeUpstream = pending, u

@@ -218,6 +218,15 @@ func (l *loop) onUpstreamClosed(u *upstream, errno syscall.Errno) {
 // connection up before that.
 const maxCloseDelay = 2 * tcpUserTimeout
 
+// maxProbeAge is how old the latest probe of a reachable node can be.
+const maxProbeAge = 2 * time.Second
+
+// nodeUnchanged reports whether probes rule out a restart or a Sentinel as the cause of a close that
+// arrives at the given time.
+func (u *upstream) nodeUnchanged(at instant) bool {
+	return u.backend.master.tracker.Unchanged(u.view.Master, max(u.openedAt, at.Add(-maxCloseDelay)).Time(), at.Time())
+}
+
 // closeOrReconnect handles a client whose upstream the node has closed: it either closes the client
 // or moves it to a new upstream. It is called on every tick until the outcome is known.
 func (l *loop) closeOrReconnect(u *upstream) {
@@ -226,7 +235,7 @@ func (l *loop) closeOrReconnect(u *upstream) {
 	unverifiable := stats != nil && stats.LoginRefused
 	verified := tracker.VerifiedSince(u.view, u.closedAt.Time())
 	switch {
-	case verified && tracker.Unchanged(u.view.Master, max(u.openedAt, u.closedAt.Add(-maxCloseDelay)).Time(), u.closedAt.Time()):
+	case verified && u.nodeUnchanged(u.closedAt):
 		l.closeSession(s, closeByServer) // as Redis does, even if the client has unread replies
 	case !verified && tracker.View() == u.view && l.now.Sub(u.closedAt) < l.proxy.nodeTimeout && !unverifiable:
 		tracker.Doubt(u.view, reasonClosedByNode)

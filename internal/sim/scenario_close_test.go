@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -79,4 +80,24 @@ func (s *scenario) expectOnlyPlainKillCloses(master string) {
 	s.second.KillClients()
 	c.expectClosed()
 	s.expectClosedFor("server", 1)
+}
+
+// The new process has not seen the node before the reconfiguration.
+func TestCloseThatArrivesAfterReloadKeepsClient(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dialMany(1)[0]
+		conns := slices.Clone(s.second.Conns())
+		s.second.ReplicaOf(s.first.Addr())
+		s.net.Sleep(2 * time.Second)
+		s.reloadAndWait()
+		for _, conn := range conns { // as after a retransmission
+			conn.Socket.CloseWrite()
+		}
+		c.expectNoReply(time.Second)
+		c.doExpect("GET k", replyNull)
+		s.net.Sleep(2 * time.Second)
+		s.reloadAndWait()
+		s.second.KillClients()
+		c.expectClosed()
+	}, replicaRole)
 }

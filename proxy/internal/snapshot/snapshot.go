@@ -106,6 +106,9 @@ type Upstream struct {
 	Tainted      bool   `json:"Soiled"`
 	Unblock      uint8  `json:"LetGo,omitempty"`
 	In           []byte `json:"In"` // a partly received reply
+
+	// Reconfigured is set if a Sentinel may have closed the connection, and the close may still arrive.
+	Reconfigured bool `json:"Reconfigured,omitempty"`
 }
 
 // Endpoints describes a client's TCP connection and the process that owns it. For a relayed TLS
