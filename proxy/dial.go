@@ -86,27 +86,46 @@ func (lis *listener) newReplayPlan(identity *command.Identity, steps []command.S
 	return connect.Plan{Login: config.Login{Username: identity.User, Password: config.Secret(identity.Pass)}, IsClientLogin: true, Steps: steps}
 }
 
-// enqueueDial queues a dial. Connections that serve many clients are dialed first.
+// dialQueue orders the dials that wait for their turn: first connections that serve many clients, then
+// those of subscribers, which are closed if they are late.
+type dialQueue struct{ shared, subscribers, others fifo[dialRequest] }
+
+func (q *dialQueue) len() int { return q.shared.len() + q.subscribers.len() + q.others.len() }
+
+func (q *dialQueue) push(req dialRequest) {
+	switch {
+	case req.session == nil:
+		q.shared.push(req)
+	case req.subscribes:
+		q.subscribers.push(req)
+	default:
+		q.others.push(req)
+	}
+}
+
+func (q *dialQueue) pop() dialRequest {
+	switch {
+	case q.shared.len() > 0:
+		return q.shared.pop()
+	case q.subscribers.len() > 0:
+		return q.subscribers.pop()
+	}
+	return q.others.pop()
+}
+
+// enqueueDial queues a dial.
 func (l *loop) enqueueDial(req dialRequest) {
 	m, spec := req.backend.master, &req.spec
 	spec.Nodes, spec.Timeout, spec.View, spec.Role, spec.Tracker, spec.Server = l.proxy.nodes, l.proxy.nodeTimeout, req.view, m.role, m.tracker, &m.server
 	spec.Restarts = m.restarts
-	if req.session == nil {
-		l.sharedDials.push(req)
-	} else {
-		l.exclusiveDials.push(req)
-	}
+	l.queuedDials.push(req)
 	l.startQueuedDials()
 }
 
 // startQueuedDials starts queued dials, up to maxConcurrentDials.
 func (l *loop) startQueuedDials() {
-	for l.activeDials < maxConcurrentDials && l.sharedDials.len()+l.exclusiveDials.len() > 0 {
-		queue := &l.exclusiveDials
-		if l.sharedDials.len() > 0 {
-			queue = &l.sharedDials
-		}
-		req := queue.pop()
+	for l.activeDials < maxConcurrentDials && l.queuedDials.len() > 0 {
+		req := l.queuedDials.pop()
 		switch {
 		case req.pool != nil && req.view != req.backend.view:
 			req.pool.dialing = false

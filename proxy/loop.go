@@ -54,10 +54,9 @@ type loop struct {
 	scratchBatch readBatch    // for canServeWithoutMaster
 	args         [][]byte     // for splitArgs
 
-	sharedDials    fifo[dialRequest] // queued dials that are not for one session; started first
-	exclusiveDials fifo[dialRequest] // queued dials for exclusive upstreams
-	activeDials    int               // number of running runDial goroutines
-	earlyDials     []earlyDial
+	queuedDials dialQueue
+	activeDials int // number of running runDial goroutines
+	earlyDials  []earlyDial
 
 	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer

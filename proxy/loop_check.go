@@ -71,7 +71,7 @@ func (l *loop) checkLoopCounters() error {
 		}
 	}
 	switch {
-	case l.activeDials < 0 || l.activeDials > maxConcurrentDials || l.sharedDials.len()+l.exclusiveDials.len() > 0 && l.activeDials < maxConcurrentDials:
+	case l.activeDials < 0 || l.activeDials > maxConcurrentDials || l.queuedDials.len() > 0 && l.activeDials < maxConcurrentDials:
 		return fmt.Errorf("dials: %d are counted as active, which is out of range or leaves one queued", l.activeDials)
 	case l.numSessions != sessions:
 		return counterError("sessions", l.numSessions, sessions)

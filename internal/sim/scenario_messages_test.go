@@ -227,3 +227,19 @@ func TestDemotedMasterRepeatsMessage(t *testing.T) {
 		s.net.Sleep(tick)
 	}, func(s *settings) { s.redis.SyncDelay, s.redis.LoadTime = 10*ms, 200*ms })
 }
+
+// The workers need longer to reconnect than other clients wait for them.
+func TestSubscriberReconnectsBeforeBlockedClients(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		for range 1000 {
+			s.dial().send("BLPOP jobs 0")
+		}
+		s.net.Sleep(5 * time.Second)
+		c, publisher := s.dialSubscriber(), s.dial()
+		s.fenceMaster()
+		publisher.send("PUBLISH ch 1")
+		s.finishFailover()
+		publisher.expect(":1")
+		c.expect("*3\r\n$7\r\nmessage")
+	}, func(s *settings) { s.network.Latency, s.loops = 40*ms, 1 })
+}
