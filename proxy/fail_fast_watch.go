@@ -74,6 +74,9 @@ func (lis *listener) setFailingFast(failing bool) {
 	for _, l := range p.loops {
 		l.post(func(l *loop) {
 			l.failingFast[lis.index] = failing
+			if !failing {
+				l.onHeardFromMaster(l.backends[lis.master.index]) // by a probe; refused commands get no reply
+			}
 			for s := range l.allSessions() {
 				if s.listener == lis {
 					l.wake(s)

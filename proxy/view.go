@@ -35,6 +35,9 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	if old.State == sentinel.Doubt {
 		backend.doubtSeq = old.Seq
 	}
+	if v.Serving() && !old.Serving() {
+		l.onHeardFromMaster(backend) // by a probe; this loop may have nothing to send
+	}
 	backend.recordMaster(v, l.now)
 	backend.schedulePostponedCheck(l.now)
 	backend.applyViewToReplicas()

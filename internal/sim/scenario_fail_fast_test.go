@@ -192,3 +192,19 @@ func TestCommandAfterFailedTransactionRuns(t *testing.T) {
 		c.expect("-MASTERDOWN", "-MASTERDOWN", "$-1")
 	}, withFailFast)
 }
+
+// Refused commands get no reply from a master that would end its silence.
+func TestCommandAfterFailedTransactionRunsAfterFreeze(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dial()
+		c.doExpect("PING", "+PONG")
+		s.first.Freeze()
+		c.doExpect("GET k", textFailFast)
+		c.send("MULTI", "SET k 1")
+		c.expect(textFailFast, textFailFast)
+		s.fenceMaster()
+		s.finishFailover()
+		c.send("SET k 2", "EXEC", "GET k")
+		c.expect("-MASTERDOWN", "-MASTERDOWN", "$-1")
+	}, withFailFast)
+}
