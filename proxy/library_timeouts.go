@@ -94,6 +94,9 @@ func (lis *listener) shortTimeouts(address string) (found []ShortTimeout) {
 	}
 	wait := lis.maxWait()
 	if limit := time.Duration(lis.cfg.FailFastAfter); limit > 0 {
+		if lis.guardsWrites {
+			limit *= 2 // for a master, and then for its replicas
+		}
 		wait = min(wait, limit)
 	}
 	for i, library := range lingeringLibraries {

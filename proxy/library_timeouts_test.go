@@ -47,6 +47,16 @@ func TestShortLibraryTimeoutsAreReported(t *testing.T) {
 	}
 }
 
+func TestLibraryTimeoutMustCoverWaitForReplicas(t *testing.T) {
+	env := newTestEnv(t, startRedis(t).Addr, withAcknowledge(1, time.Second), func(cfg *config.Config) {
+		cfg.Hold.MaxWait, cfg.Listeners[0].FailFastAfter = config.Duration(time.Minute), config.Duration(2*time.Second)
+	})
+	env.dial().do("CLIENT", "SETNAME", "redisson-web")
+	if got := env.proxy.Stats().ShortTimeouts; len(got) != 1 || got[0].Wait != 4*time.Second {
+		t.Errorf("short timeouts = %+v, want one with a wait of 4s", got)
+	}
+}
+
 func TestRecognizingLibraryDoesNotAllocate(t *testing.T) {
 	var accepted, refused, unknown session
 	setInfo := command.Encode("CLIENT", "SETINFO", "lib-name", "GlideJava")
