@@ -305,8 +305,7 @@ func TestBlockedClientsReconnectBeforeWriters(t *testing.T) {
 	}
 }
 
-// A refused command is resent at intervals even if each attempt needs a new upstream, as it does
-// for a half-closed client with input behind a blocking command.
+// A refused command is resent at intervals even if each attempt needs a new upstream.
 func TestNoReplicasRetryIsDelayedOnNewUpstream(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		s.second.SetConfig("min-replicas-to-write", "2")
