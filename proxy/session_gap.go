@@ -90,7 +90,9 @@ func (l *loop) leavesForFailover(s *session, u *upstream) bool {
 	if s.pending.HasRetries() && s.backend.master.tracker.View().State == sentinel.Fenced {
 		return true
 	}
-	aborted := u.fenced && s.backend.view.Serving()
+	v := s.backend.view
+	restarted := v.Master == u.view.Master && v.RunID != u.view.RunID && v.RunID != "" && u.view.RunID != ""
+	aborted := u.fenced && v.Serving() && !restarted
 	promotionSeenLate := s.backend.view.Serving() && s.backend.view.RunID == u.view.RunID && s.backend.view.Promotion != u.view.Promotion
 	return aborted || u.kill >= killSent || promotionSeenLate && s.backend.view.Seq == u.view.Seq+1 && s.backend.masterChangedWithin(promotionGracePeriod, l.now)
 }

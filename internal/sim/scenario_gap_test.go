@@ -6,6 +6,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"holdfast/internal/sim/redismodel"
 )
 
 var replicaRole = withListener("role: replica")
@@ -129,4 +131,19 @@ func TestAbortedFailoverKeepsSubscriberOnEarlierMaster(t *testing.T) {
 		s.onNode(s.second, "PUBLISH ch later")
 		c.expect(message("later"))
 	}, replicaRole)
+}
+
+func TestRestartInAbortedFailoverClosesSubscriber(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialSubscriber()
+		s.loseFirewallState(s.first)
+		s.onNode(s.first, "PUBLISH ch lost")
+		s.fenceMaster()
+		s.first.Kill()
+		s.first.Start(redismodel.AppendOnly)
+		s.net.Sleep(1500 * ms)
+		s.abortFailover()
+		c.expectClosed()
+		s.expectClosedFor("missed_messages", 1)
+	})
 }
