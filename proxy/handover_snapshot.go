@@ -317,7 +317,7 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 			s.editExtras().holdClock = importHoldClock(snap.Hold, l.now)
 		}
 		l.requestUpstream(s)
-		l.startHold(s, l.now.Add(-time.Duration(snap.Waited)))
+		l.resumeHold(s, l.now.Add(-time.Duration(snap.Waited)))
 	}
 	if l.sendSyntheticReplies(s) {
 		l.flush(s)

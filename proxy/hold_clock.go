@@ -86,8 +86,8 @@ func (l *loop) runHoldClock(s *session) {
 		s.editExtras().holdClock = c
 	}
 	first, start := c.read(l.now), c.read(l.now)
-	if isNew { // it may have been handed over after a long hold
-		first, start = 0, min(start, 2*tickInterval)
+	if isNew { // later input may have only just arrived, if the loop was stalled
+		first = 0
 	}
 	if c.dropAnswered(s); len(c.marks) == 0 { // the oldest command may not have been read yet
 		c.marks, c.accepted = append(c.marks, holdMark{start: first, lastSeq: s.stopwatch.answered + 1}), 1
@@ -98,6 +98,16 @@ func (l *loop) runHoldClock(s *session) {
 		last.start, last.end = start, end
 	default:
 		c.marks = append(c.marks, holdMark{start: start, end: end})
+	}
+}
+
+// resumeHold is startHold for input that has waited elsewhere: in another process, or at a replica.
+func (l *loop) resumeHold(s *session, since instant) {
+	hadClock := s.holdClock() != nil
+	l.startHold(s, since)
+	if c := s.holdClock(); c != nil && !hadClock {
+		last := &c.marks[len(c.marks)-1]
+		last.start = min(last.start, 2*tickInterval)
 	}
 }
 

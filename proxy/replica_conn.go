@@ -335,7 +335,7 @@ func (l *loop) requeueBatch(b *readBatch, toMaster bool) {
 	}
 	l.updateRetainedBytes(s)
 	if s.phase != phaseClosed && !s.backend.view.Serving() && b.answered == 0 {
-		l.startHold(s, b.startedAt) // so that retries do not extend hold.max_wait
+		l.resumeHold(s, b.startedAt) // so that retries do not extend hold.max_wait
 	}
 	if s.pending != nil { // its upstream may have answered internal commands during the batch
 		l.sendSyntheticReplies(s)

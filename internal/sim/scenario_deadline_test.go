@@ -151,3 +151,30 @@ func TestUnreadCommandHasOneDeadline(t *testing.T) {
 		s.expectElapsed(start, 3*time.Second, 3*time.Second+10*tick) // the new master had it for a while
 	}, withSection("hold: {max_wait: 3s, max_bytes: 64KiB}"))
 }
+
+func TestCommandSentToStalledLoopGetsItsWholeWait(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dial()
+		s.fenceMaster()
+		c.send("GET k")
+		s.net.Sleep(ms)
+		s.process().sim.StallLoops(time.Second, time.Second)
+		gets := 1
+		for ; s.process().sim.StalledUntil() == 0; gets++ { // the stall begins at a system call
+			c.send("GET k")
+			s.net.Sleep(ms)
+		}
+		s.net.Sleep(900 * ms)
+		start := s.net.Now()
+		c.send("BLPOP q 0")
+		s.net.Sleep(200 * ms)
+		s.finishFailover()
+		for range gets {
+			c.expect("$-1")
+		}
+		s.net.Sleep(tick)
+		s.second.Kill()
+		c.expect("-UNCERTAIN")
+		s.expectElapsed(start, 3*time.Second, 3500*ms)
+	}, withSection("hold: {max_wait: 3s}"))
+}
