@@ -56,7 +56,7 @@ func (w *world) checkConfirmed(cmd *command, write *execution) {
 func (w *world) judgeWaiver(cmd *command) verdict {
 	c, run := cmd.client, cmd.answeredBy
 	timedOut := w.net.Now()-run.at >= time.Duration(c.listener.AcknowledgeTimeout)-w.network.LateBy
-	if timedOut && cmd.mayBeOnlyCopy() || cmd.kind == kindPop && w.wasReplaced(run) {
+	if timedOut && cmd.mayBeOnlyCopy() || cmd.kind == kindPop && (w.wasReplaced(run) || c.mayFailFast(run.at)) {
 		return exemptAs("only-copy-reply")
 	}
 	master, since := run.master(), run.at-ackInterval

@@ -208,3 +208,20 @@ func TestCommandAfterFailedTransactionRunsAfterFreeze(t *testing.T) {
 		c.expect("-MASTERDOWN", "-MASTERDOWN", "$-1")
 	}, withFailFast)
 }
+
+// An error would lose the element, and a wait for the replicas would not be failing fast.
+func TestFailFastDeliversUnconfirmedPop(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialChecked(0, 0)
+		c.do(c.push)
+		s.freezeReplica()
+		pop := c.send(c.pop)[0]
+		s.await("the pop to run", func() bool { return len(pop.runs) > 0 })
+		s.net.Sleep(tick)
+		s.first.Freeze()
+		start := s.net.Now()
+		c.do()
+		s.expectElapsed(start, failFastAfter-tick, 2*failFastAfter)
+		s.require(pop.answeredBy != nil, "the element was not delivered")
+	}, withFailFast, withListener("acknowledge: 1, acknowledge_timeout: 10s"))
+}
