@@ -143,7 +143,7 @@ func (l *loop) onDeadline(s *session) {
 		l.flush(s)
 	}
 	l.advance(s)
-	if s.isHolding() && s.heldFor(l.now) >= l.waitTimeout(s) && !l.endReplicaWait(s) {
+	if s.isHolding() && s.heldFor(l.now) >= l.waitTimeout(s) && !l.endReplicaWait(s) && !l.releaseExpiredWrite(s) {
 		l.rejectWaiting(s, inflight.ReplyHoldExpired)
 	}
 }

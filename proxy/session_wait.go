@@ -61,10 +61,7 @@ func (l *loop) blockedOn(s *session) (reason waitReason, until instant) {
 	case s.in.stalled || p.HasRetries():
 		return waitReplies, 0
 	case s.awaitsSilentMaster(l.now):
-		if p == nil || p.HasOnlyInternal() {
-			return waitUpstream, l.now
-		}
-		return waitReplies, l.now
+		return waitUpstream, l.now
 	case len(s.out.buf) > l.proxy.maxClientOutput():
 		return waitClient, 0
 	case s.isQuiescing(l.now):

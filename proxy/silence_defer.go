@@ -82,7 +82,22 @@ func (s *session) awaitsSilentMaster(now instant) bool {
 	return si.hasDeferred && s.in.deferredIn == si.period() && s.canDeferWrite() && s.isReplyDue(now)
 }
 
-// isWriteReleased reports whether the master has answered since the session's write was deferred.
+// releaseExpiredWrite sends a write that has waited for max_wait behind its own client's commands, and
+// reports whether there was one. To refuse it would fail those too, although they may only be slow. To
+// keep it would run it on the next master, after the application has given up.
+func (l *loop) releaseExpiredWrite(s *session) bool {
+	if s.pending == nil || s.pending.HasOnlyInternal() || s.wait.reason != waitUpstream || l.needsUpstream(s) || !s.awaitsSilentMaster(l.now) {
+		return false
+	}
+	s.in.deferredIn -= 2 // the period before
+	l.cancelHold(s)
+	s.editExtras().holdClock = nil
+	l.wake(s)
+	return true
+}
+
+// isWriteReleased reports whether the session's deferred write may be sent, usually because the master
+// has answered.
 func (s *session) isWriteReleased() bool {
 	return s.in.deferredIn != 0 && s.in.deferredIn != s.backend.silence.period()
 }

@@ -218,3 +218,52 @@ func TestDistantMasterDelaysNoWrite(t *testing.T) {
 		s.require(delayed <= writes/50, "%d of %d writes were delayed", delayed, writes)
 	}, func(s *settings) { s.network.Latency = latency })
 }
+
+// The first write is sent and the others wait behind it. The application has given up on those that
+// have waited for max_wait.
+func TestOldWriteBehindOwnCommandDoesNotRunOnNextMaster(t *testing.T) {
+	const maxWait = 1500 * ms
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialMany(1)[0]
+		s.first.Freeze()
+		for range 3 {
+			c.send("INCR n")
+			s.net.Sleep(maxWait + 100*ms)
+		}
+		c.send("INCR n")
+		s.net.Sleep(100 * ms)
+		s.fenceMaster()
+		s.finishFailover()
+		c.expect("-UNCERTAIN", "-UNCERTAIN", "-UNCERTAIN", intReply(1))
+	}, withMaxWait(maxWait))
+}
+
+func TestWaitBehindOwnCommandCountsInFailover(t *testing.T) {
+	const maxWait = 3 * time.Second
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialMany(1)[0]
+		s.first.Freeze()
+		c.send("INCR n")
+		s.net.Sleep(writeGap)
+		start := s.net.Now()
+		c.send("INCR n")
+		s.net.Sleep(2 * time.Second)
+		s.fenceMaster()
+		c.expect("-UNCERTAIN", "-MASTERDOWN")
+		s.expectTimeout(start, maxWait)
+	}, withMaxWait(maxWait))
+}
+
+// The first command may only be slow, so the write behind it must not make it fail.
+func TestStallAboveMaxWaitFailsNoSentCommand(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c := s.dialMany(1)[0]
+		s.first.Freeze()
+		for range 3 {
+			c.send("INCR n")
+			s.net.Sleep(1200 * ms)
+		}
+		s.first.Thaw()
+		c.expect(intReply(1), intReply(2), intReply(3))
+	}, withMaxWait(0))
+}
