@@ -35,3 +35,19 @@ func TestRefusedProbesBorrowOrAreReported(t *testing.T) {
 	admin.do("ACL", "DELUSER", "app")
 	await("refuses holdfast's own login", true)
 }
+
+func TestOwnUserWithoutInfoIsReported(t *testing.T) {
+	master := startRedis(t)
+	admin := dialTo(t, master.Addr)
+	admin.doExpect(ok, "ACL", "SETUSER", "own", "on", ">word", "~*", "+@all", "-info")
+	env := newTestEnv(t, master.Addr, func(cfg *config.Config) { cfg.Redis.Login = config.Login{Username: "own", Password: "word"} })
+	reported := func() bool {
+		m := env.tracker.LastServing()
+		return m != nil && slices.ContainsFunc(m.Troubles, func(t sentinel.Trouble) bool {
+			return t.Kind == "master-unchecked" && strings.Contains(t.Text, "+info")
+		})
+	}
+	eventually(t, "the trouble", reported)
+	admin.doExpect(ok, "ACL", "SETUSER", "own", "+info")
+	eventually(t, "the end of the trouble", func() bool { return !reported() })
+}

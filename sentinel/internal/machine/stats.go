@@ -186,9 +186,13 @@ func (m *Machine) troubles() (all []Trouble) {
 			all = append(all, Trouble{"old-master-diverged", addr, old.skipReason})
 		}
 	}
-	if p := m.probes[m.addr]; m.view.Serving() && p.IsRefused() {
-		all = append(all, Trouble{"master-unchecked", m.addr, "the checks for a network partition and a restart do not work, " +
-			"because no connection or login of holdfast can read the master's INFO: " + p.Reason})
+	const unchecked = "the checks for a network partition and a restart do not work, because "
+	switch p := m.probes[m.addr]; {
+	case !m.view.Serving():
+	case p.IsRefused():
+		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + "no connection or login of holdfast can read the master's INFO: " + p.Reason})
+	case p.InfoRefused:
+		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + m.addr + " refuses INFO; grant +info to holdfast's Redis user (redis.username)"})
 	}
 	if m.lineage.Broken != "" {
 		all = append(all, Trouble{"lineage-broken", m.addr, m.lineage.Broken})
