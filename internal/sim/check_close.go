@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/sentinel"
 )
 
 // checkClose checks that holdfast has a documented reason to close a client.
@@ -160,7 +161,11 @@ func (c *client) mayMissMessagesInFailover(since time.Duration) bool {
 	requeues := c.w.minReplicas > 0 && slices.ContainsFunc(c.w.commands, func(cmd *command) bool {
 		return cmd.client == c && cmd.tx != nil && slices.ContainsFunc(cmd.attempts, func(a *attempt) bool { return a.upstream == last })
 	})
-	return slow || inReload || requeues || c.loginRefused(leftAt) || c.process.sim.StalledUntil() > leftAt || c.hadMaster(leftAt, func(m *node) bool {
+	demoted := c.hadView(leftAt, func(v *sentinel.View) bool { // the subscriber's connection to it fails
+		m := c.w.nodeAt(v.Master)
+		return v.Serving() && m != nil && m != last.node && m.wasReplica(c.w.net.TimeOf(v.Since)+sampleInterval)
+	})
+	return slow || inReload || requeues || demoted || c.loginRefused(leftAt) || c.process.sim.StalledUntil() > leftAt || c.hadMaster(leftAt, func(m *node) bool {
 		return m != last.node && (c.holdfast.couldNotUse(m, leftAt) || m.wasPaused(leftAt))
 	})
 }
