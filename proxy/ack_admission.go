@@ -113,7 +113,7 @@ func (l *loop) endReplicaWait(s *session) bool {
 // isBelowMinReplicas reports whether the master is new and does not satisfy min-replicas-to-write yet.
 func (s *session) isBelowMinReplicas(now instant) bool {
 	set := s.backend.view.ReplicaSet()
-	return set.BelowMinReplicas && now.Time().Sub(set.PromotedAt) < s.listener.replicaWait()
+	return set.BelowMinReplicas && now.Time().Sub(set.PromotedAt) < s.listener.waitInService()
 }
 
 // mayAwaitReplicas reports whether any command of the session could have to wait for replicas.

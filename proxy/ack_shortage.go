@@ -74,9 +74,9 @@ func (acks *ackTracker) awaitsReplicas(set *sentinel.ReplicaSet, now instant) bo
 	lis := acks.listener
 	required, since := max(1, int(lis.cfg.Acknowledge)), now.Time().Sub(set.PromotedAt)
 	switch {
-	case lis.cfg.Acknowledge == config.AckAll && set.PreferredAt.After(set.LostAt) && now.Time().Sub(set.PreferredAt) < lis.replicaWait():
+	case lis.cfg.Acknowledge == config.AckAll && set.PreferredAt.After(set.LostAt) && now.Time().Sub(set.PreferredAt) < lis.waitInService():
 		return !lis.continuesWithout()
-	case since >= lis.replicaWait() || acks.replicas.hadEnough || set.Peak >= required && !set.LostAt.IsZero():
+	case since >= lis.waitInService() || acks.replicas.hadEnough || set.Peak >= required && !set.LostAt.IsZero():
 		return false
 	}
 	return !lis.continuesWithout() || set.Expected >= required || since < expectedReplicasDelay

@@ -173,7 +173,7 @@ func (w *unconfirmedWrite) checkTimeout(acks *ackTracker, now instant) (expired 
 		return true, nil
 	case !masterLost && now < deadline:
 		return false, nil
-	case !masterLost && v.Serving() && acks.supply(now) == supplyAwaited && now.Sub(w.repliedAt) < acks.listener.replicaWait():
+	case !masterLost && v.Serving() && acks.supply(now) == supplyAwaited && now.Sub(w.repliedAt) < acks.listener.waitInService():
 		return false, nil // it was sent just before later commands began to wait for the same replicas
 	case w.effect == command.ResultEmpty && (masterLost || !v.Serving()):
 		return true, []byte("-MASTERDOWN the master was lost before replicas confirmed what this command read (consistency: strong); it changed nothing\r\n")

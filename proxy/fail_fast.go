@@ -14,11 +14,11 @@ func (l *loop) failsFast(s *session) bool {
 }
 
 // failAccepted fails the commands that a session has accepted. It reports whether it must be called
-// again, because their replies may have arrived.
+// again, because their replies may have arrived, or are still arriving.
 func (l *loop) failAccepted(s *session) (again bool) {
 	switch u := s.upstream; {
 	case s.phase == phaseClosed || s.closure.closing:
-	case u != nil && u.throttled:
+	case u != nil && u.throttled, s.midReply() && (u.readPending || l.now.Sub(u.lastReadAt) < silenceThreshold):
 		return true
 	case s.listener.tunnel:
 		if s.pending != nil || s.in.hasMore() || u != nil && s.lastSend.at >= u.lastReadAt && s.lastSend.at != 0 {

@@ -110,8 +110,9 @@ func (lis *listener) maxWait() time.Duration {
 	return lis.proxy.listenerHolds[lis.index].Wait(lis.master.tracker.DownAfter())
 }
 
-// replicaWait returns for how long after a promotion writes wait for the new master's replicas.
-func (lis *listener) replicaWait() time.Duration {
+// waitInService returns the wait for a master that answers, but lacks replicas or refuses connections.
+// That is no outage, so fail_fast_after limits the wait itself.
+func (lis *listener) waitInService() time.Duration {
 	if limit := time.Duration(lis.cfg.FailFastAfter); limit > 0 {
 		return min(lis.maxWait(), limit)
 	}
@@ -122,8 +123,11 @@ func (lis *listener) replicaWait() time.Duration {
 // is no master. It is at least sentinel.timeout while the command waits for a connection to a
 // serving master, or for the replies to earlier commands.
 func (l *loop) waitTimeout(s *session) time.Duration {
-	if !s.backend.master.tracker.View().Serving() && (s.upstream == nil || !s.pending.CurrentFullySent() || s.pending.HasOnlyInternal()) {
+	switch serving := s.backend.master.tracker.View().Serving(); {
+	case !serving && (s.upstream == nil || !s.pending.CurrentFullySent() || s.pending.HasOnlyInternal()):
 		return s.listener.maxWait()
+	case s.upstream == nil && s.dialError() != "":
+		return max(s.listener.waitInService(), l.proxy.nodeTimeout)
 	}
 	return l.servingTimeout(s)
 }

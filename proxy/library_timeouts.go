@@ -87,6 +87,9 @@ type ShortTimeout struct {
 	Timeout, Wait    time.Duration // the library's default, and the listener's longest hold
 }
 
+// failFastDelay is the time that holdfast may need to notice a silence, and then to act on it.
+const failFastDelay = 500 * time.Millisecond
+
 // shortTimeouts compares on each call, because an automatic max_wait follows the Sentinels.
 func (lis *listener) shortTimeouts(address string) (found []ShortTimeout) {
 	if lis.cfg.Role == config.RoleReplica {
@@ -97,7 +100,7 @@ func (lis *listener) shortTimeouts(address string) (found []ShortTimeout) {
 		if lis.guardsWrites {
 			limit *= 2 // for a master, and then for its replicas
 		}
-		wait = min(wait, limit)
+		wait = min(wait, limit+failFastDelay)
 	}
 	for i, library := range lingeringLibraries {
 		if lis.seenLibraries[i].Load() && wait > library.timeout {

@@ -52,8 +52,8 @@ func TestLibraryTimeoutMustCoverWaitForReplicas(t *testing.T) {
 		cfg.Hold.MaxWait, cfg.Listeners[0].FailFastAfter = config.Duration(time.Minute), config.Duration(2*time.Second)
 	})
 	env.dial().do("CLIENT", "SETNAME", "redisson-web")
-	if got := env.proxy.Stats().ShortTimeouts; len(got) != 1 || got[0].Wait != 4*time.Second {
-		t.Errorf("short timeouts = %+v, want one with a wait of 4s", got)
+	if got := env.proxy.Stats().ShortTimeouts; len(got) != 1 || got[0].Wait != 4500*time.Millisecond {
+		t.Errorf("short timeouts = %+v, want one with a wait of 4.5s", got)
 	}
 }
 

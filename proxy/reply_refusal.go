@@ -48,7 +48,7 @@ func (l *loop) handleRefusal(u *upstream, frame []byte) bool {
 	if refusal == command.RefusalNoReplicas && backend.master.tracker.View().Serving() {
 		// From an established master this is an ordinary error. A new master may still be waiting
 		// for its replicas.
-		if !backend.masterChangedWithin(s.listener.replicaWait(), l.now) || e.Has(inflight.Large) || s.heldFor(l.now)+2*noReplicasRetryDelay > l.servingTimeout(s) {
+		if !backend.masterChangedWithin(s.listener.waitInService(), l.now) || e.Has(inflight.Large) || s.heldFor(l.now)+2*noReplicasRetryDelay > l.servingTimeout(s) {
 			return false
 		}
 		if s.state.InMulti() {

@@ -107,7 +107,7 @@ func (w *world) judgeRefusal(cmd *command, text string) verdict {
 			return correct
 		}
 		early := func(p *process) bool {
-			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at)+c.replicaWait(), cmd.issuedAt+c.maxWait())
+			return w.net.Now()+waitSlack < min(p.changedMasterAt(last.at)+c.waitInService(), cmd.issuedAt+c.maxWait())
 		}
 		return correct.when(!early(c.process) && !slices.ContainsFunc(c.formerProcesses, early)).
 			or(exemptAs("script-error").when(cmd.script != "")).or(exemptAs("too-large-to-resend").when(cmd.notKept()))
@@ -145,7 +145,11 @@ func (cmd *command) mayHaveExpired() bool {
 	for first.previous != nil && !first.previous.hasToken() && first.previous.answeredAt >= cmd.issuedAt {
 		first = first.previous
 	}
-	deadline := first.issuedAt + c.maxWait() - c.w.network.LateBy
+	wait := c.maxWait()
+	if since := cmd.issuedAt - backoffTime; c.metFullNode(since-slotTime) || c.loginRefused(since) || c.hadMaster(since, func(m *node) bool { return c.holdfast.couldNotUse(m, since) }) {
+		wait = min(wait, max(c.waitInService(), c.process.nodeTimeout()))
+	}
+	deadline := first.issuedAt + wait - c.w.network.LateBy
 	return c.w.net.Now() >= deadline && c.mayBeHeld(deadline-sampleInterval) || c.mayFailFast(cmd.issuedAt)
 }
 

@@ -80,7 +80,7 @@ func (w *world) checkFailFast(c *client) {
 	}
 }
 
-// replicaWait returns how long a new master gets to find its replicas.
-func (c *client) replicaWait() time.Duration {
+// waitInService returns how long a master gets to find its replicas, or to accept a connection.
+func (c *client) waitInService() time.Duration {
 	return min(c.maxWait(), cmp.Or(time.Duration(c.listener.FailFastAfter), never))
 }

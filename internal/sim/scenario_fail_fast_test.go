@@ -3,6 +3,7 @@
 package sim
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -224,4 +225,32 @@ func TestFailFastDeliversUnconfirmedPop(t *testing.T) {
 		s.expectElapsed(start, failFastAfter-tick, 2*failFastAfter)
 		s.require(pop.answeredBy != nil, "the element was not delivered")
 	}, withFailFast, withListener("acknowledge: 1, acknowledge_timeout: 10s"))
+}
+
+// The old master is still sending the reply when the slow client continues to read.
+func TestFailFastFinishesArrivingReply(t *testing.T) {
+	runInBothModes(t, func(s *scenario) {
+		c, value := s.dial(), strings.Repeat("v", 300<<10)
+		c.doExpect("SET k "+value, "+OK")
+		resume := c.stopReading()
+		c.send("GET k")
+		s.net.Sleep(100 * ms)
+		s.fenceMaster()
+		s.net.Sleep(2 * failFastAfter)
+		resume()
+		c.expect(bulkReply(value))
+		c.doExpect("GET k", textFailFast)
+	}, withFailFast, withSmallBuffers, func(s *settings) { s.sections[1] = "limits: {loops: 1, client_buffer: 4KiB}" })
+}
+
+// A full master answers, so there is no outage. But a client without a connection must not wait longer.
+func TestFailFastLimitsWaitForFullMaster(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		connected := s.dialMany(1)[0]
+		s.fillNode(s.first, 1)
+		start := s.net.Now()
+		s.dial().doExpect("SET k 1", "-MASTERDOWN no connection ")
+		s.expectTimeout(start, failFastAfter)
+		connected.doExpect("GET k", replyNull)
+	}, withFailFast)
 }
