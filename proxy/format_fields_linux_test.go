@@ -64,7 +64,7 @@ func handoverBlockingFields(s *session) map[any]func() {
 func droppedFields(s *session) []any {
 	return []any{
 		// The receiver scans the input again.
-		&s.in.scanned, &s.in.scanner, &s.in.watchDeferred, &s.in.deferredIn, &s.wait.needs, &s.editExtras().replicaWaitEndedAt, &s.in.command,
+		&s.in.scanned, &s.in.scanner, &s.in.watchDeferred, &s.in.deferredIn, &s.editExtras().deferralEndedAt, &s.wait.needs, &s.editExtras().replicaWaitEndedAt, &s.in.command,
 		// Event loop bookkeeping.
 		&s.in.retainedBytes, &s.in.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
 		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.retry.until, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,

@@ -121,6 +121,7 @@ type extraState struct {
 
 	library            string  // the start of a library name that the node has refused; see recordRefusedLibrary
 	replicaWaitEndedAt instant // when a command last stopped waiting for replicas; see endReplicaWait
+	deferralEndedAt    instant // when a write last stopped waiting for a silent master; see releaseExpiredWrite
 
 	movingSentAt     instant // when the client was told to reconnect; see mayBeReconnecting
 	quiesceStartedAt instant // when the session started quiescing for a handover; see isQuiescing

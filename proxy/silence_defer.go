@@ -28,6 +28,8 @@ func (l *loop) defersWrites(s *session) bool {
 		return false
 	case s.isWriteReleased(): // or a slow loop could starve it
 		return false
+	case s.extras().deferralEndedAt > si.heardAt: // see releaseExpiredWrite
+		return false
 	case l.retainedBytes > l.proxy.maxRetainedBytes()/2: // at the limit, clients are closed
 		return false
 	case s.upstream.isShared() && s.membership.lane == laneWrites: // the master answers, but a check would wait behind paused writes
@@ -84,20 +86,20 @@ func (s *session) awaitsSilentMaster(now instant) bool {
 
 // releaseExpiredWrite sends a write that has waited for max_wait behind its own client's commands, and
 // reports whether there was one. To refuse it would fail those too, although they may only be slow. To
-// keep it would run it on the next master, after the application has given up.
+// keep it would run it on the next master, after the application has given up. The client's later writes
+// do not wait in this silence either.
 func (l *loop) releaseExpiredWrite(s *session) bool {
 	if s.pending == nil || s.pending.HasOnlyInternal() || s.wait.reason != waitUpstream || l.needsUpstream(s) || !s.awaitsSilentMaster(l.now) {
 		return false
 	}
-	s.in.deferredIn -= 2 // the period before
 	l.cancelHold(s)
-	s.editExtras().holdClock = nil
+	extra := s.editExtras()
+	s.in.deferredIn, extra.deferralEndedAt, extra.holdClock = 0, l.now, nil
 	l.wake(s)
 	return true
 }
 
-// isWriteReleased reports whether the session's deferred write may be sent, usually because the master
-// has answered.
+// isWriteReleased reports whether the master has answered since the session's write was deferred.
 func (s *session) isWriteReleased() bool {
 	return s.in.deferredIn != 0 && s.in.deferredIn != s.backend.silence.period()
 }

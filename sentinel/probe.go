@@ -83,7 +83,7 @@ func (p prober) queryRole(ctx context.Context, result *machine.Probe) error {
 			return cmp.Or(err, errors.New("the reply contains no role"))
 		}
 		result.Greeting, result.Busy = c.Greeting, err != nil && strings.HasPrefix(err.Error(), "BUSY")
-		result.InfoRefused = err != nil && !result.Busy
+		result.InfoRefused = err != nil && !result.Busy && (info.Role == "" || info.RunID == "")
 		if role == "master" && info.Role == "" && !result.Busy {
 			reply, _ := c.Do("ROLE")
 			if master, ok := nodeinfo.ReadMasterRole(reply); ok {

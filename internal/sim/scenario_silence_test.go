@@ -226,15 +226,15 @@ func TestOldWriteBehindOwnCommandDoesNotRunOnNextMaster(t *testing.T) {
 	runInBothModes(t, func(s *scenario) {
 		c := s.dialMany(1)[0]
 		s.first.Freeze()
-		for range 3 {
+		for range 4 {
 			c.send("INCR n")
-			s.net.Sleep(maxWait + 100*ms)
+			s.net.Sleep(200 * ms)
 		}
-		c.send("INCR n")
-		s.net.Sleep(100 * ms)
+		s.net.Sleep(maxWait)
 		s.fenceMaster()
 		s.finishFailover()
-		c.expect("-UNCERTAIN", "-UNCERTAIN", "-UNCERTAIN", intReply(1))
+		c.expect(slices.Repeat([]string{"-UNCERTAIN"}, 4)...)
+		c.doExpect("GET n", replyNull)
 	}, withMaxWait(maxWait))
 }
 

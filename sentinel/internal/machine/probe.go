@@ -38,7 +38,7 @@ type Probe struct {
 	LoginRefused  bool   // holdfast's login was refused; StatusAuthRequired unless INFO was read in another way
 	ConnRefused   bool   // StatusConnFailed because nothing listens at the address
 	Busy          bool   // it has refused INFO because a script is running
-	InfoRefused   bool   // it has told its role, but refused INFO for another reason
+	InfoRefused   bool   // it may not run INFO for the run id or the replicas
 	Reason        string // describes the node's reply, or the error
 	Announced     string // host:port as the node announces itself, if the caller has set it
 	MasterAddr    string // the address to dial for Info.Master
