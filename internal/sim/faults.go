@@ -136,6 +136,9 @@ func (w *world) startFailover() {
 	if w.cluster.Current() != nil || !s.Running() || !w.healthy() && (!w.rand.OneIn(20) || w.losesNothing) || w.switchingOver() {
 		return
 	}
+	if w.losesNothing && w.hasNewAndLaggingReplicas() {
+		return
+	}
 	if w.switchovers && !w.rand.OneIn(5) {
 		if s := w.startSwitchover(w.someHoldfast(), w.rand.OneIn(5)); s != nil {
 			w.countSwitchover(s)
@@ -149,6 +152,13 @@ func (w *world) startFailover() {
 	if w.faultInFailover || w.rand.OneIn(3) {
 		w.injectSoon(simnet.Pick(w.rand, 20*ms, 100*ms, 400*ms))
 	}
+}
+
+// hasNewAndLaggingReplicas reports whether a replica lags within a second of a replica's return. Sentinel
+// may then select by offsets that are out of date; see "all" in docs/acknowledge.md.
+func (w *world) hasNewAndLaggingReplicas() bool {
+	m, now, all := w.master(), w.net.Now(), len(w.nodes)-1
+	return w.steadyReplicas(m, now-time.Second, never) < all && w.steadyReplicas(m, now, harmlessLag) < all
 }
 
 func (w *world) someNode() *node         { return simnet.Pick(w.rand, w.nodes...) }
