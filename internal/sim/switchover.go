@@ -103,19 +103,27 @@ func (w *world) fullCopies() (sum int64) {
 	return sum
 }
 
+func (w *world) backlogOverflows() (sum int64) {
+	for _, n := range w.nodes {
+		sum += n.BacklogOverflows()
+	}
+	return sum
+}
+
 // watchFullCopies checks that no node needs a full copy because of a switchover that succeeds.
 func (w *world) watchFullCopies(p *process, s *switchover) {
 	if s.lateDemotion || !w.healthy() {
 		return
 	}
-	before, failovers := w.fullCopies(), len(w.failovers)
+	before, overflows, failovers := w.fullCopies(), w.backlogOverflows(), len(w.failovers)
 	w.poll(func() bool {
 		switch {
 		case !s.done:
 			return false
 		case !s.succeeded() || len(w.failovers) != failovers+1: // a copy may belong to the next failover
 		case w.fullCopies() > before:
-			w.report(w.judgeFullCopy(p, s, w.failovers[failovers]), "full-copy", "a node needs a full copy after the switchover of %s", p.name)
+			overflowed := exemptAs("backlog-overflow").when(w.backlogOverflows()-overflows == w.fullCopies()-before)
+			w.report(w.judgeFullCopy(p, s, w.failovers[failovers]).or(overflowed), "full-copy", "a node needs a full copy after the switchover of %s", p.name)
 		case w.healthy():
 			w.count("switchovers checked for full copies")
 		default:

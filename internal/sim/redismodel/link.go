@@ -102,7 +102,9 @@ func (l *link) syncFully() {
 	m, r := l.master, l.replica
 	r.logf("needs a full sync from %s", m.Host.Name)
 	if m.fullSyncs++; r.hasPosition {
-		m.deniedPartialSyncs++
+		if m.deniedPartialSyncs++; m.hadStream(r.id, r.offset) {
+			m.backlogOverflows++
+		}
 	}
 	if m.backlog == nil { // earlier writes have not moved the offset, so the old id must not be continued
 		m.id, m.secondID, m.secondOffset, m.backlog = m.newID(), "", -1, &backlog{start: m.offset}

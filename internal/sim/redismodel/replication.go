@@ -33,7 +33,7 @@ type replication struct {
 	replicaOfCalls int
 	cronRuns       int
 
-	fullSyncs, partialSyncs, deniedPartialSyncs int64
+	fullSyncs, partialSyncs, deniedPartialSyncs, backlogOverflows int64
 }
 
 // IsMaster reports the node's role.
@@ -71,6 +71,9 @@ func (n *Node) ReplicationIDs() [2]string { return [2]string{n.id, n.secondID} }
 
 // FullSyncs returns how many full copies the node's process has been asked for (sync_full).
 func (n *Node) FullSyncs() int64 { return n.fullSyncs }
+
+// BacklogOverflows returns how many of the FullSyncs a larger repl-backlog-size would have avoided.
+func (n *Node) BacklogOverflows() int64 { return n.backlogOverflows }
 
 // SetLag sets the one-way delay of the stream to this node, and of its acknowledgements. What is
 // already on its way keeps its delay, unless the new one is shorter.

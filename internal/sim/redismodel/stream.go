@@ -68,6 +68,10 @@ func (n *Node) forward(s *segment) {
 
 // canContinue reports whether the backlog has the stream id from offset on.
 func (n *Node) canContinue(id string, offset int64) bool {
-	return (id == n.id || id == n.secondID && offset < n.secondOffset) && n.backlog != nil &&
-		offset <= n.offset && offset >= max(n.backlog.start, n.offset-int64(n.setting("repl-backlog-size")))
+	return n.hadStream(id, offset) && offset >= n.offset-int64(n.setting("repl-backlog-size"))
+}
+
+// hadStream is canContinue for a backlog of unlimited size.
+func (n *Node) hadStream(id string, offset int64) bool {
+	return (id == n.id || id == n.secondID && offset < n.secondOffset) && n.backlog != nil && n.backlog.start <= offset && offset <= n.offset
 }

@@ -12,6 +12,7 @@ var Exemptions = []Exemption{
 	{"acknowledge-without-replicas", 9, "lost-writes", "acknowledge_without: continue asks for unconfirmed replies"},
 	{"only-copy-reply", 6, "lost-writes", "an error in place of an unconfirmed reply would destroy the data that the command has removed"},
 	{"switchover-interrupted", 2, "lost-writes", "a node that fails or cannot be reached cannot be reconfigured in time; this excuses no loss"},
+	{"backlog-overflow", 1, "lost-writes", "Redis decides when a replica reconnects, and keeps only repl-backlog-size for it; this excuses no loss"},
 	{"repeated-pop", 2, "uncertain-writes", "failover.reissue_blocking asks to wait again, and a lost reply looks like none"},
 	{"role-changed-unannounced", 3, "routing", "Redis tells its clients nothing of a REPLICAOF"},
 	{"node-refuses-info", 1, "partitions", "only INFO shows a restart or lost replicas, and a node may refuse it on every connection and to every login"},
