@@ -93,7 +93,7 @@ func (w *world) findLoss(cmd *command, write *execution) (l loss, lost bool) {
 			case t.failover != nil:
 				l.failover = t.failover
 				return l, true
-			case !slices.ContainsFunc(w.tenures[i:], has):
+			case !slices.ContainsFunc(throughNextFailover(w.tenures[i:]), has):
 				l.discard = t.node.discarded(write.Entry, t.start)
 				return l, true
 			}
@@ -116,6 +116,15 @@ func (w *world) findLoss(cmd *command, write *execution) (l loss, lost bool) {
 		l.discard = w.tenures[current].node.discarded(write.Entry, never)
 	}
 	return l, true
+}
+
+// throughNextFailover cuts off the tenures after the first that a failover has begun. A write that returns
+// only then, from a node's old snapshot, does not make that failover the cause of its loss.
+func throughNextFailover(tenures []*tenure) []*tenure {
+	if i := slices.IndexFunc(tenures, func(t *tenure) bool { return t.failover != nil }); i >= 0 {
+		return tenures[:i+1]
+	}
+	return tenures
 }
 
 // judgeLoss has no exemption for a seed whose listeners and faults are chosen to lose nothing.
