@@ -111,7 +111,8 @@ func (w *world) isRecoverable(cmd *command, a *attempt) bool {
 		return d.paused && d.master && !d.silent && !d.full && d.start <= a.at && d.end >= end+sampleInterval
 	})
 	undisturbed := p == c.holdfast.current && !p.loginRefused() && max(p.sim.StalledUntil(), p.owner.host.DelayedUntil(n.Host), c.resumedAt) < a.at && !w.disturbed(killed, a.at) && !a.Blackholed()
-	return paused && !resumed && undisturbed && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !c.left && !w.slowNetwork() && a.owners == 1
+	atDeadline := slices.ContainsFunc(c.pending, func(other *command) bool { return other.waits.held >= max(c.maxWait(), p.nodeTimeout())-waitSlack })
+	return paused && !resumed && undisturbed && !atDeadline && !cmd.notKept() && c.written-c.writtenWhenIdle < 64<<10 && !c.left && !w.slowNetwork() && a.owners == 1
 }
 
 // mayHaveUnreadReplies reports whether holdfast may have closed a's connection with the reply unread.
