@@ -129,7 +129,7 @@ func (s *session) hasHeldCommand(reason waitReason) bool {
 		return s.isHolding() // this neither starts nor ends a hold
 	case !reason.holdsCommands() || s.midReply():
 		return false
-	case u != nil && s.pending.CurrentFullySent():
+	case u != nil && s.pending.CurrentFullySent() && reason != waitCloseCause:
 		return s.hasUnsentInput() // behind replies that a frozen master may never send
 	}
 	return s.pending != nil && !s.pending.HasOnlyInternal() || s.in.hasMore()

@@ -127,3 +127,17 @@ func TestRestOfExpiredCommandStartsNoWait(t *testing.T) {
 		s.expectTimeout(start, shortWait)
 	}, withMaxWait(shortWait))
 }
+
+func TestWaitOfSentCommandBeginsWhenItsConnectionCloses(t *testing.T) {
+	const maxWait = 3 * time.Second
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c := s.dial()
+		c.send("BLPOP q 0")
+		c.expectNoReply(time.Second)
+		s.first.KillClients()
+		s.first.Freeze()
+		start := s.net.Now()
+		c.expect("-UNCERTAIN") // the master may have popped an element
+		s.expectTimeout(start, maxWait)
+	}, withMaxWait(maxWait))
+}
