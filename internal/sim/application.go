@@ -100,6 +100,9 @@ func (app *application) step() {
 	if c.unauthenticated && len(app.plan.commands)+len(c.pending) == 0 { // its command has expired
 		c.close()
 	}
+	if c.withheld > 0 && len(c.pending) == 0 && !c.left { // an early error has come, so no reply will start the next step
+		app.timer = w.net.After(sampleInterval, app.step)
+	}
 	if c.left || c.withheld > 0 || w.shuttingDown || len(c.pending) > maxAsyncCommands {
 		return
 	}

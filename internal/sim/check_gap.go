@@ -277,7 +277,7 @@ func (w *world) expectCloseForGap(g gap) {
 // a new connection.
 func (cmd *command) retryWouldEndSubscription(refused *attempt) bool {
 	c := cmd.client
-	return len(c.subscribedAt) > 0 && (cmd.tx != nil || slices.ContainsFunc(c.pending, func(later *command) bool {
+	return len(c.subscribedAt) > 0 && (cmd.tx != nil || refused.upstream.partial != nil || slices.ContainsFunc(c.pending, func(later *command) bool {
 		return later.tx != nil || later.setsState() || later.large || slices.ContainsFunc(later.attempts, func(a *attempt) bool {
 			return a.at <= refused.repliedAt && a.completeAt > refused.repliedAt
 		})

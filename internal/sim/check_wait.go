@@ -77,6 +77,8 @@ func (w *world) measureWait(c *client) {
 		t.silent += sampleInterval
 	case p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
 		t.silent, t.indirect = t.silent+sampleInterval, true
+	case p.serving && cmd.queued() && len(cmd.attempts) == 0 && c.mayAwaitOwnCommand(cmd.issuedAt): // that command aborts the transaction
+		t.silent, t.indirect = t.silent+sampleInterval, true
 	case cmd.blocks() && had(func(a *attempt) bool {
 		return a.open() && a.completeAt != never && since < max(a.completeAt, c.lastReplyAt, c.resumedAt)+cmd.timeout+t.silent+100*ms
 	}):
