@@ -67,9 +67,15 @@ func (l *loop) readLastMessages(s *session) {
 
 // leavesMessagesUnread reports whether a subscriber is so slow that messages may be left in its
 // upstream's socket, or in the node's buffer.
-func (s *session) leavesMessagesUnread() bool {
+func (s *session) leavesMessagesUnread(now instant) bool {
 	u := s.upstream
-	return u != nil && u.backlogged && s.state.Subscribed() && !u.writeShutdown
+	return u != nil && u.mayHaveBacklog(now) && s.state.Subscribed() && !u.writeShutdown
+}
+
+// mayHaveBacklog reports whether output from the time of a throttling may be unread. An empty socket does
+// not disprove that, because the node sends the next part only once it learns that there is room.
+func (u *upstream) mayHaveBacklog(now instant) bool {
+	return u.backlogged || u.catchingUp && !u.nodeClosed && now.Sub(u.lastReadAt) < max(tickInterval, u.backend.silence.threshold())
 }
 
 // recordLostSubscription remembers the master of a subscriber that is leaving its upstream. Whether a

@@ -45,6 +45,7 @@ type upstream struct {
 	writeBlocked   bool // the socket's send buffer is full
 	throttled      bool // reading has stopped because the client is slow
 	backlogged     bool // it was throttled, and has not been read to the end since
+	catchingUp     bool // it was throttled, and the node has not paused since, so it may have more in its buffer
 	readPending    bool // there may be unread bytes
 	writeShutdown  bool // holdfast has closed its write side
 	nodeClosed     bool // the node has closed its side

@@ -35,7 +35,7 @@ func (l *loop) readUpstream(u *upstream) {
 	for l.ownsUpstream(u) && u.state < upstreamClosedByNode {
 		u.throttled = l.shouldThrottle(u)
 		if u.throttled {
-			u.backlogged = true
+			u.backlogged, u.catchingUp = true, true
 			return
 		}
 		start := copy(l.buf, u.in)
@@ -54,6 +54,7 @@ func (l *loop) readUpstream(u *upstream) {
 		if start == 0 && u.streamMode == streamNone {
 			l.checkSlowReply(u)
 		}
+		u.catchingUp = u.catchingUp && u.mayHaveBacklog(l.now)
 		u.in, u.lastReadAt, u.readPending = u.in[:0], l.now, full || u.nodeClosed
 		u.backlogged = u.backlogged && u.readPending
 		if u.isExclusive() {

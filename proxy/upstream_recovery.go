@@ -122,7 +122,7 @@ func (l *loop) recoverSession(s *session) closeReason {
 		return closeStateLost
 	case s.subscribesOnReplica():
 		return closeMissedMessages
-	case s.leavesMessagesUnread():
+	case s.leavesMessagesUnread(l.now):
 		return closeMissedMessages
 	}
 	l.recordLostSubscription(s)

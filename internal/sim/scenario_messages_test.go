@@ -4,6 +4,7 @@ package sim
 
 import (
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -242,4 +243,22 @@ func TestSubscriberReconnectsBeforeBlockedClients(t *testing.T) {
 		publisher.expect(":1")
 		c.expect("*3\r\n$7\r\nmessage")
 	}, func(s *settings) { s.network.Latency, s.loops = 40*ms, 1 })
+}
+
+// The subscriber's socket is empty between two parts of what the old master has buffered.
+func TestSubscriberThatIsCatchingUpIsClosedInFailover(t *testing.T) {
+	runScenario(t, config.Dedicated, func(s *scenario) {
+		c, text := s.dialSubscriber(), strings.Repeat("m", 1000)
+		resume := c.stopReading()
+		for range 100 {
+			s.onNode(s.first, "PUBLISH ch "+text)
+		}
+		s.fenceMaster()
+		resume()
+		s.finishFailover()
+		s.net.Sleep(time.Second)
+		s.expectClosedFor("missed_messages", 1)
+	}, func(s *settings) {
+		s.network.LoopBuffer, s.network.Latency, s.sections[1] = 100, ms, "limits: {loops: 1, client_buffer: 4KiB}"
+	})
 }
