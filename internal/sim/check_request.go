@@ -163,7 +163,9 @@ func (w *world) checkNotOutdated(p *process, cmd *command, to *node) {
 	if r == nil || !to.received(r.History()[len(to.History())]) { // its further writes may be those of an earlier master
 		return
 	}
-	unrecognizable := !r.hasStreamOfKilled(to) || !p.couldReach(r, to.killedAt)
+	// Only a master's INFO shows a hidden replica, and a new process may not have seen it there yet.
+	unknown := !r.Announced() && p.startedAt > to.killedAt-recoveryTime && !r.followed(to, to.killedAt-probeTime, to.killedAt-1, never)
+	unrecognizable := unknown || !r.hasStreamOfKilled(to) || !p.couldReach(r, to.killedAt)
 	v := p.judgeRefusedProbes(to, to.StartedAt()).or(exemptAs("restart-without-data").when(unrecognizable))
 	w.report(v, "outdated-master", "%v is sent to %s, which has restarted without writes that %s has", cmd, to.Host.Name, r.Host.Name)
 }
