@@ -181,7 +181,8 @@ func (c *client) sawPromotionOf(u *upstream) bool {
 func (w *world) judgeServerClose(c *client, since time.Duration) verdict {
 	killed := func(u *upstream) bool {
 		i, _ := slices.BinarySearch(w.kills, u.BrokeAt()-4*w.network.Latency)
-		return u.BrokeAt() > 0 && u.node.term == u.term && i < len(w.kills) && w.kills[i] <= u.BrokeAt()
+		sameProcess := u.node.term == u.term || u.node.killedAt > u.BrokeAt()+2*sampleInterval // a probe may have come in between
+		return u.BrokeAt() > 0 && sameProcess && i < len(w.kills) && w.kills[i] <= u.BrokeAt()
 	}
 	return correct.when(c.hadUpstream(since, killed))
 }

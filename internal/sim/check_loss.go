@@ -232,6 +232,8 @@ func (w *world) judgeLeftOut(l loss, f *failover) verdict {
 	switch {
 	case at <= to && (!p.couldAsk(f.Leader, f.electedAt, to) || to >= f.fenceEnd()), at <= from && wasUsable:
 		return violation
+	case n.StartedAt() > max(from-probeTime, 0) && n.StartedAt() <= from: // no probe has seen its return yet
+		return exemptAs("absent-replica-promoted")
 	case unreachable(from, to) || w.findNode(func(r *node) bool {
 		return r != l.write.node && r.stateAt(to).data.Has(l.write.Entry) && r.Priority <= n.Priority
 	}) != nil:
