@@ -47,7 +47,8 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return correct.when(c.tunnel() && (expired || anyPending((*command).mayHaveExpired) || c.left || c.hadUpstream(since, func(u *upstream) bool {
 			return w.mayBeReplaced(u, w.net.Now(), w.net.Now()) || c.process.mayBeInMinority(u.node, w.net.Now())
 		}) || c.hadUpstream(since, interrupted) || anyPending((*command).exceedsHoldBytes))).
-			or(exemptAs("node-refuses-info").when(c.tunnel() && c.hadUpstream(since, c.leftUnidentified)))
+			or(exemptAs("node-refuses-info").when(c.tunnel() && c.hadUpstream(since, c.leftUnidentified))).
+			or(exemptAs("unseen-failover").when(c.tunnel() && c.process.heardUndatedSwitch()))
 	case "half_reply":
 		return exemptAs("half-reply").when(anyPending(func(cmd *command) bool {
 			return cmd.hasLargeData() && (w.judgeUnconfirmed(cmd) != violation || c.metFullNode(since) || slices.ContainsFunc(cmd.attempts, func(a *attempt) bool {
@@ -79,6 +80,15 @@ func (w *world) judgeClose(c *client, reason string) verdict {
 		return correct.when(w.shuttingDown)
 	}
 	return violation
+}
+
+// heardUndatedSwitch reports whether p has just got the +switch-master of a replaced promotion from before
+// its start. The event has no epoch, so until the next poll it looks like a new failover.
+func (p *process) heardUndatedSwitch() bool {
+	now := p.w.net.Now()
+	return slices.ContainsFunc(p.w.failovers, func(f *failover) bool {
+		return f.promotedAt < p.startedAt && f.New != p.w.master() && now-eventDelay <= f.endedAt && f.endedAt <= now
+	})
 }
 
 func (cmd *command) hasLargeData() bool {
