@@ -8,6 +8,7 @@ import (
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/sys"
+	"holdfast/resp"
 )
 
 // All clients with the same key share one connection to a replica. holdfast queries the replica's
@@ -167,6 +168,9 @@ func (l *loop) handleReplicaReply(r *replicaConn, in *replyBuffer) bool {
 	large := u.streamMode != streamNone
 	u.streamMode = streamNone
 	b.answered++
+	if !large {
+		b.acceptRun(in)
+	}
 	if b.answered == b.count {
 		l.sendToBatch(b, in.take())
 		l.completeBatch(r, b)
@@ -175,6 +179,22 @@ func (l *loop) handleReplicaReply(r *replicaConn, in *replyBuffer) bool {
 		l.afterReplicaReplies(r)
 	}
 	return true
+}
+
+// acceptRun is a shortcut for the replies that follow an accepted one. acceptReplicaReply would accept
+// all but errors, unless each read must be confirmed.
+func (b *readBatch) acceptRun(in *replyBuffer) {
+	if b.session == nil || b.session.listener.confirmsReads {
+		return
+	}
+	for b.answered < b.count {
+		n := resp.WholeReply(in.data[in.end:])
+		if n == 0 {
+			return
+		}
+		in.end += n
+		b.answered++
+	}
 }
 
 // streamReplicaReply handles a part of a large reply.
