@@ -282,7 +282,7 @@ func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
 	if b.session != nil {
 		b.session.readPos.numMoved = 0
 		r.counters.answered.Add(uint64(b.count))
-		b.session.countReplicaReads(b.cmds, b.count)
+		b.session.countReplicaReads(b.ids)
 		b.session.traffic.Reads += uint64(b.count)
 		b.session.backend.countAnswered(b.session, b.count)
 		if b.session.out.unconfirmed == nil { // otherwise it stops when the replies are released
@@ -368,7 +368,7 @@ func (l *loop) detachBatch(b *readBatch) {
 	s := b.session
 	b.session, s.batch = nil, nil
 	if b.answered > 0 {
-		s.countReplicaReads(b.cmds, b.answered)
+		s.countReplicaReads(b.ids[:b.answered])
 		s.traffic.Reads += uint64(b.answered)
 		s.backend.countAnswered(s, b.answered)
 	}

@@ -17,10 +17,11 @@ type readBatch struct {
 	session       *session // nil if the client has disconnected or the commands were requeued
 	replica       *replicaConn
 	cmds          []byte
-	count         int  // number of commands
-	answered      int  // number of commands answered so far
-	knownCaughtUp bool // the replica was known to have the data that the client must see
-	allFast       bool // the server's command table marks all the commands as fast
+	ids           []command.ID // one for each command
+	count         int          // number of commands
+	answered      int          // number of commands answered so far
+	knownCaughtUp bool         // the replica was known to have the data that the client must see
+	allFast       bool         // the server's command table marks all the commands as fast
 
 	callsScripts bool    // at least one command is FCALL or EVALSHA_RO
 	startedAt    instant // when the client started waiting for the replies
@@ -127,7 +128,7 @@ func (lis *listener) masterWasOpen() bool {
 // The batch is empty unless a replica can serve all of them. An incomplete command at the end is
 // ignored.
 func (l *loop) parseReadBatch(s *session, buf []byte, b *readBatch) (end int) {
-	*b = readBatch{cmds: b.cmds[:0], keys: b.keys[:0], allFast: true}
+	*b = readBatch{cmds: b.cmds[:0], ids: b.ids[:0], keys: b.keys[:0], allFast: true}
 	table := s.backend.master.server.Table()
 	if table == nil {
 		return 0
@@ -165,6 +166,7 @@ func (l *loop) addToBatch(s *session, b *readBatch, table *command.Table, cmd []
 		return false
 	}
 	b.count++
+	b.ids = append(b.ids, r.ID)
 	b.allFast = b.allFast && r.Fast
 	b.callsScripts = b.callsScripts || callsScript
 	if s.listener.cfg.Consistency != config.Eventual {

@@ -11,6 +11,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/suite"
+	"holdfast/proxy/command"
 	"holdfast/proxy/internal/replication"
 	"holdfast/sentinel"
 )
@@ -391,7 +392,7 @@ func TestPartlyAnsweredBatchResetsReadPosition(t *testing.T) {
 	for _, l := range env.proxy.loops {
 		env.runOnLoop(l, func(l *loop) {
 			for s := range l.allSessions() {
-				b := &readBatch{session: s, replica: &replicaConn{replInfo: replication.Info{Position: replication.Position{ID: 1, Offset: 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), count: 2, answered: 1}
+				b := &readBatch{session: s, replica: &replicaConn{replInfo: replication.Info{Position: replication.Position{ID: 1, Offset: 1000}}}, cmds: []byte(encodePipeline("GET k", "GET k")), ids: make([]command.ID, 2), count: 2, answered: 1}
 				*s.readPos, s.batch = readPosition{Position: replication.Position{ID: 1, Offset: 900}}, b
 				keys := s.backend.master.keys
 				now := keys.BeginQuery()

@@ -93,10 +93,10 @@ func (l *loop) failSlowBatch(b *readBatch) {
 	s := b.session
 	l.detachBatch(b)
 	s.readPos.numMoved = 0
-	for cmds := b.unanswered(); len(cmds) > 0; cmds = cmds[requestSize(cmds):] {
-		s.countReplicaReads(cmds, 1)
+	for i := b.answered; i < b.count; i++ {
+		s.countReplicaReads(b.ids[i : i+1])
 		s.backend.countRefused(s, refusedUncertain)
-		s.countError(s.backend.master.server.Table().ID(resp.Name(cmds)))
+		s.countError(b.ids[i])
 	}
 	l.stopStopwatch(s)
 	if s.listener.closesOnFailure() || s.midReply() {

@@ -81,21 +81,16 @@ func (s *session) countIfError(id command.ID, reply string) {
 	}
 }
 
-// countReplicaReads is countAccepted for the first n commands in cmds, which a replica has answered.
-func (s *session) countReplicaReads(cmds []byte, n int) {
-	counters, table := &s.backend.commands, s.backend.master.server.Table()
-	timed := counters.pick(n)
-	for i := range n {
-		id := table.ID(resp.Name(cmds))
+// countReplicaReads is countAccepted for commands that a replica has answered.
+func (s *session) countReplicaReads(ids []command.ID) {
+	counters := &s.backend.commands
+	for _, id := range ids {
 		counters.of(id).calls++
-		if i == timed && s.timedCommand == notChosen {
-			s.timedCommand = id
-		}
-		if i < n-1 {
-			cmds = cmds[requestSize(cmds):]
-		}
 	}
-	s.addAccepted(n)
+	if timed := counters.pick(len(ids)); s.timedCommand == notChosen {
+		s.timedCommand = ids[timed]
+	}
+	s.addAccepted(len(ids))
 }
 
 // requestSize returns the size of the valid, complete request at the start of p.
