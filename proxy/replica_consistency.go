@@ -241,11 +241,11 @@ func (s *session) recordReplicaRead(position replication.Position, now instant) 
 	s.readPos.Position, s.readPos.observedAt = position, now
 }
 
-// addKeys adds the keys of a read to b.
-func (l *loop) addKeys(b *readBatch, table *command.Table, cmd []byte) {
+// addKeys adds the keys of a read to b, and reports whether its only key is the first argument.
+func (l *loop) addKeys(b *readBatch, table *command.Table, cmd []byte) (onlyFirst bool) {
 	args := l.splitArgs(cmd)
 	if command.ReadsNoData(args[0]) {
-		return
+		return false
 	}
 	keys, known := table.Keys(args)
 	if !known {
@@ -255,6 +255,8 @@ func (l *loop) addKeys(b *readBatch, table *command.Table, cmd []byte) {
 		b.keys = append(b.keys, replication.SlotOf(key))
 	}
 	b.anyKey = b.anyKey || !known
+	// By address, because another argument may be equal. Keys has only overwritten args[0].
+	return known && len(keys) == 1 && len(keys[0]) > 0 && len(args[1]) > 0 && &keys[0][0] == &args[1][0]
 }
 
 // lastChange returns when the keys of b were last written through this process, and when the client

@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"bytes"
+
 	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/replication"
@@ -133,24 +135,64 @@ func (l *loop) parseReadBatch(s *session, buf []byte, b *readBatch) (end int) {
 	if table == nil {
 		return 0
 	}
-	req := resp.Request{MaxBulk: s.backend.master.server.MaxBulk()}
 	for end < len(buf) && b.count < maxSharedInFlight {
-		n, done, err := req.Scan(buf[end:])
-		if err == nil && !done {
-			break
+		n, name := resp.WholeRequest(buf[end:])
+		if n == 0 {
+			req := resp.Request{MaxBulk: s.backend.master.server.MaxBulk()}
+			size, done, err := req.Scan(buf[end:])
+			if err == nil && !done {
+				break
+			}
+			if err != nil || req.Inline() || req.Empty() {
+				b.count = 0
+				return 0
+			}
+			n, name = size, resp.Name(buf[end:end+size])
 		}
-		if err != nil || req.Inline() || req.Empty() || !l.addToBatch(s, b, table, buf[end:end+n]) {
+		cmd := buf[end : end+n]
+		r := table.FastPathRoute(name)
+		startsRun := r != nil // such a route does not depend on the arguments
+		if r == nil {
+			route := table.Lookup(cmd)
+			r = &route
+		}
+		if !l.addToBatch(s, b, table, r, cmd) {
 			b.count = 0
 			return 0
 		}
-		end += n
+		needsKeys := s.listener.cfg.Consistency != config.Eventual
+		if needsKeys && !l.addKeys(b, table, cmd) {
+			startsRun = false
+		}
+		if end += n; startsRun && end < len(buf) {
+			head := cmd[:bytes.Index(cmd, name)+len(name)+len("\r\n")]
+			end += b.addRun(buf[end:], head, r.ID, needsKeys)
+		}
 	}
 	return end
 }
 
-// addToBatch adds a command to b, and reports whether a replica can serve it.
-func (l *loop) addToBatch(s *session, b *readBatch, table *command.Table, cmd []byte) bool {
-	r := lookUpRoute(table, resp.Name(cmd), cmd)
+// addRun is a shortcut for the commands at the start of buf that begin with head, the argument count
+// and name of the previous one. Their only key must be the first argument. It returns their size.
+func (b *readBatch) addRun(buf, head []byte, id command.ID, needsKeys bool) (size int) {
+	for b.count < maxSharedInFlight && bytes.HasPrefix(buf[size:], head) {
+		n, _ := resp.WholeRequest(buf[size:])
+		if n == 0 {
+			break
+		}
+		if needsKeys {
+			key, _ := resp.String(buf[size+len(head):])
+			b.keys = append(b.keys, replication.SlotOf(key))
+		}
+		b.count++
+		b.ids = append(b.ids, id)
+		size += n
+	}
+	return size
+}
+
+// addToBatch adds a command with route r to b, and reports whether a replica can serve it.
+func (l *loop) addToBatch(s *session, b *readBatch, table *command.Table, r *command.Route, cmd []byte) bool {
 	// Route.Turns marks scripts and functions; Route.Roams marks what a replica can serve.
 	callsScript := r.Turns && isScriptCall(cmd)
 	switch {
@@ -169,9 +211,6 @@ func (l *loop) addToBatch(s *session, b *readBatch, table *command.Table, cmd []
 	b.ids = append(b.ids, r.ID)
 	b.allFast = b.allFast && r.Fast
 	b.callsScripts = b.callsScripts || callsScript
-	if s.listener.cfg.Consistency != config.Eventual {
-		l.addKeys(b, table, cmd)
-	}
 	return true
 }
 
