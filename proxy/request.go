@@ -111,7 +111,9 @@ func (s *session) recordRouted(r *command.Route) {
 func (l *loop) forward(s *session) {
 	if s.pending != nil {
 		if s.readPos != nil {
-			s.pending.MarkUnansweredBy(s.readPos.movedFrom, s.readPos.numMoved)
+			if s.readPos.numMoved > 0 { // the call allocates
+				s.pending.MarkUnansweredBy(s.readPos.movedFrom, s.readPos.numMoved)
+			}
 			s.readPos.skipReplicas, s.readPos.numMoved = false, 0
 		}
 		l.startStopwatch(s)
