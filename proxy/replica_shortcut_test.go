@@ -45,7 +45,7 @@ func TestReplicaBatchShortcutsMatchScanner(t *testing.T) {
 	for _, words := range []string{
 		"GET k", "GET other", "get j", "Get i", "GET", "GET a b", "GETDEL k", "SET k v", "TTL k", "HGET k k", "HGET h f",
 		"MGET a", "MGET a b", "MGET c c", "PING", "ECHO a", "DBSIZE", "KEYS a*", "KEYS b*", "ZRANGEBYSCORE z 0 1",
-		"OBJECT ENCODING a", "OBJECT FREQ a", "XREAD STREAMS s 0", "ZUNION 1 z", "SORT_RO a", "SORT_RO b",
+		"OBJECT ENCODING a", "OBJECT FREQ a", "XREAD COUNT 1 STREAMS s 0", "XREAD BLOCK 1 STREAMS s 0", "ZUNION 1 z", "SORT_RO a", "SORT_RO b",
 	} {
 		commands = append(commands, encodeCommand(words))
 	}
