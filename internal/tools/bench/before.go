@@ -16,7 +16,7 @@ func (r *report) beforeTargets() (all []target) {
 				tgt.class, tgt.endpoint, tgt.baseline, tgt.loadSensitive = c.name, pair[0], pair[1], true
 				all = append(all, tgt)
 			}
-			if c.rate == 0 { // otherwise the generator sets it
+			if c.rate == 0 || c.deepPipeline > 0 { // otherwise the generator sets it
 				add(target{name: "throughput", metric: throughput, atLeast: true, limit: 1 - maxRegression})
 			}
 			add(target{name: "p50", metric: p50, limit: 1 + maxRegression})

@@ -6,26 +6,29 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 )
 
 // class describes a workload. Endpoints are only compared within a class.
 type class struct {
 	name          string
 	title         string
-	command       string  // GET, SET or mixed
-	valueSize     int     // bytes
-	conns         int     // active connections
-	pipeline      int     // commands per batch; a batch is sent once the previous one is answered
-	rate          float64 // total commands per second (open loop); 0 means closed loop
-	idleConns     int     // connections that send one PING and then stay idle
-	useGoRedis    bool    // conns is the number of goroutines sharing one go-redis client and its pool
-	shortLived    bool    // each connection is closed and replaced after its first reply
-	tls           bool    // clients use TLS; the endpoint connects to Redis in plaintext
-	writePercent  int     // percentage of commands that are SETs, sent consecutively unless randomKeys is set
-	randomKeys    int     // if set, each command has a random one of this many keys, and the SETs are at random positions
-	withReplicas  bool    // Redis has two replicas that an endpoint may read from
-	waitReplicas  int     // set by the endpoint: clients send WAIT for this many replicas after each batch
-	constantReply bool    // set by the endpoint: every GET returns the value of key 0
+	command       string        // GET, SET, mixed, or a space-separated list to send in turn; see application.go
+	valueSize     int           // bytes
+	conns         int           // active connections
+	pipeline      int           // commands per batch; a batch is sent once the previous one is answered
+	rate          float64       // total commands per second (open loop); 0 means closed loop
+	deepPipeline  int           // if set, one more connection sends batches this deep in a closed loop; its latency is not recorded
+	distance      time.Duration // added to every round trip to the master
+	idleConns     int           // connections that send one PING and then stay idle
+	useGoRedis    bool          // conns is the number of goroutines sharing one go-redis client and its pool
+	shortLived    bool          // each connection is closed and replaced once it has sent each of its commands
+	tls           bool          // clients use TLS; the endpoint connects to Redis in plaintext
+	writePercent  int           // percentage of commands that are SETs, sent consecutively unless randomKeys is set
+	randomKeys    int           // if set, each command has a random one of this many keys, and the SETs are at random positions
+	withReplicas  bool          // Redis has two replicas that an endpoint may read from
+	waitReplicas  int           // set by the endpoint: clients send WAIT for this many replicas after each batch
+	constantReply bool          // set by the endpoint: every GET returns the value of key 0
 }
 
 // mixedCommands is the class.command of a workload with 10% transactions and 10% blocking commands.
@@ -61,6 +64,10 @@ var classes = []class{
 		command: mixedCommands, valueSize: smallValueSize, conns: 50, pipeline: 1},
 	{name: "goredis", title: "go-redis with default options: GET 64 B from 50 goroutines", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, useGoRedis: true},
 	{name: "short", title: "connect, GET 64 B, close: 50 connections at a time", command: "GET", valueSize: smallValueSize, conns: 50, pipeline: 1, shortLived: true},
+	smallClass("script", "EVALSHA of one INCR, 50 connections", scriptCommand, 50, 1),
+	smallClass("multi", "MULTI INCR EXPIRE EXEC in one write (counted as one command), 50 connections", transactionCommand, 50, 1),
+	smallClass("app", "GET 64 B, script and transaction in turn, 50 connections", "GET EVALSHA MULTI", 50, 1),
+	besideClass,
 	idleClass("idle5k", 5_000),
 	idleClass("idle15k", 15_000),
 	withReplicaReads(getClass("r50", "", smallValueSize, 50, 1), 0),
@@ -80,6 +87,27 @@ var classes = []class{
 	withTLS(getClass("tls50", "GET 64 B, 50 connections with TLS", smallValueSize, 50, 1)),
 	withTLS(getClass("tls500", "GET 64 B, 500 connections with TLS", smallValueSize, 500, 1)),
 	withTLS(getClass("tls64k", "GET 64 KiB, 20 connections with TLS", 64<<10, 20, 1)),
+	far(smallClass("script", "EVALSHA of one INCR, 200 connections", scriptCommand, 200, 1)),
+	far(getClass("p5000", "GET 64 B, 1 connection, pipeline 5 000", smallValueSize, 1, 5_000)),
+	far(smallClass("mixscript", "1 connection, a pipeline of 50 times GET 64 B and script", "GET EVALSHA", 1, 100)),
+	far(smallClass("mixmulti", "1 connection, a pipeline of 50 times GET 64 B and transaction", "GET MULTI", 1, 100)),
+	far(class{name: "connect", title: "connect, AUTH, SELECT, GET 64 B, close (counted as three commands): 10 connections at a time",
+		command: loginCommands, valueSize: smallValueSize, conns: 10, pipeline: 1, shortLived: true}),
+	far(besideClass),
+}
+
+// besideClass measures how much a deep pipeline delays other clients.
+var besideClass = class{name: "beside", title: "GET 64 B, open loop, 2 000/s over 10 connections, beside 1 connection with pipeline 5 000 (latency of the 10, throughput of all)",
+	command: "GET", valueSize: smallValueSize, conns: 10, pipeline: 1, rate: 2_000, deepPipeline: 5_000}
+
+func smallClass(name, title, command string, conns, pipeline int) class {
+	return class{name: name, title: title, command: command, valueSize: smallValueSize, conns: conns, pipeline: pipeline}
+}
+
+// far puts the master about as far away as another availability zone.
+func far(c class) class {
+	c.name, c.distance = "far-"+c.name, 2*time.Millisecond
+	return c
 }
 
 func withReplicaReads(c class, writes int) class {

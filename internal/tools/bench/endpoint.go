@@ -55,7 +55,7 @@ const (
 func allEndpoints(binary, beforeBinary, self string) []endpoint {
 	type skipRules = []func(class) string
 	all := []endpoint{
-		{name: epDirect},
+		{name: epDirect, skipRules: skipRules{noDistantTLS}},
 		{name: epShared, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
 		{name: epDedicated, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("dedicated"), skipRules: skipRules{needsTwoFDsPerClient}, isHoldfast: true},
 		{name: epReplicas, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas"), skipRules: skipRules{skipReasonWithoutReplicas}, isHoldfast: true},
@@ -68,7 +68,7 @@ func allEndpoints(binary, beforeBinary, self string) []endpoint {
 		{name: "haproxy-2t", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(2, masterPorts), skipRules: skipRules{needsTwoFDsPerClient}},
 		{name: "haproxy-replicas", binary: "haproxy", versionArgs: []string{"-v"}, setup: haproxySetup(1, replicaPorts), skipRules: skipRules{needsTwoFDsPerClient, skipReasonWithoutReplicas, readsOnly}},
 		{name: epTwemproxy, binary: "nutcracker", versionArgs: []string{"-V"}, setup: twemproxySetup, skipRules: skipRules{dataCommandsOnly, noTLS}},
-		{name: epFloor, binary: self, setup: floorSetup, skipRules: skipRules{smallValuesOnly, noTLS}, constantReply: true},
+		{name: epFloor, binary: self, setup: floorSetup, skipRules: skipRules{smallValuesOnly, noTLS, noDistance}, constantReply: true},
 	}
 	if beforeBinary != "" {
 		all = slices.Insert(all, 2, endpoint{name: epBefore, binary: beforeBinary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
@@ -90,8 +90,10 @@ func needsTwoFDsPerClient(c class) string {
 
 func dataCommandsOnly(c class) string {
 	switch {
-	case c.command == mixedCommands:
+	case c.command == mixedCommands || c.sends(transactionCommand):
 		return "does not support transactions or blocking commands"
+	case c.command == loginCommands:
+		return "does not support users or SELECT"
 	case c.useGoRedis:
 		return "does not support HELLO"
 	}
@@ -99,7 +101,7 @@ func dataCommandsOnly(c class) string {
 }
 
 func smallValuesOnly(c class) string {
-	if c.command == mixedCommands || c.useGoRedis || c.valueSize != smallValueSize || c.writePercent > 0 {
+	if c.command != "GET" && c.command != "SET" || c.useGoRedis || c.valueSize != smallValueSize || c.writePercent > 0 {
 		return "only replies with one small constant value"
 	}
 	return ""
@@ -129,6 +131,20 @@ func replicatedWritesOnly(c class) string {
 func noTLS(c class) string {
 	if c.tls {
 		return "does not support TLS"
+	}
+	return ""
+}
+
+func noDistance(c class) string {
+	if c.distance > 0 {
+		return "has no master that could be far away"
+	}
+	return ""
+}
+
+func noDistantTLS(c class) string {
+	if c.tls && c.distance > 0 {
+		return "Redis' TLS port is not behind the relay"
 	}
 	return ""
 }
@@ -168,7 +184,7 @@ func endpointNames(all []endpoint) string {
 	return strings.Join(names, ", ")
 }
 
-func masterPorts(bed *testbed) []int  { return []int{bed.redisPort} }
+func masterPorts(bed *testbed) []int  { return []int{bed.masterPort} }
 func replicaPorts(bed *testbed) []int { return bed.replicaPorts }
 
 // haproxySetup configures HAProxy as a round-robin TCP proxy. The timeouts are long so that idle
@@ -214,7 +230,7 @@ func twemproxySetup(bed *testbed, i *instance, dir string) ([]string, error) {
   preconnect: true
   servers:
    - 127.0.0.1:%d:1
-`, i.port, bed.redisPort)
+`, i.port, bed.masterPort)
 	return []string{"-c", path, "-a", "127.0.0.1", "-s", fmt.Sprint(i.metricsPort), "-p", filepath.Join(dir, "nutcracker.pid")}, err
 }
 

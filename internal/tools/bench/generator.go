@@ -6,7 +6,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/bits"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -24,6 +26,8 @@ const (
 type conn struct {
 	fd         int
 	tls        *tlsConn    // nil for plaintext
+	pipeline   int         // requests per batch in a closed loop; 0 in an open loop
+	untimed    bool        // its latency is not recorded
 	nextStep   int         // script step of the next request
 	replyPos   replyCursor // position in the reply stream
 	startTimes []int64     // ring buffer with the start time of each unanswered command
@@ -38,9 +42,9 @@ func (c *conn) inFlight() int { return int(c.tail - c.head) }
 // from crypto/tls, it does not allocate while measuring. It is not safe for concurrent use.
 type generator struct {
 	script       *script
-	pipeline     int
+	openConns    int     // the first this many connections are in the open loop
 	meanInterval float64 // nanoseconds between commands in an open loop; 0 means closed loop
-	shortLived   bool    // each batch uses a new connection
+	stepsPerConn int     // a connection is replaced after this many steps; 0 means never
 	target       dialTarget
 
 	epoll      int
@@ -82,29 +86,32 @@ func newGenerator(target dialTarget, c class) (*generator, error) {
 		return nil, fmt.Errorf("epoll_create1: %w", err)
 	}
 	g := &generator{
-		script:     c.newScript(),
-		pipeline:   c.pipeline,
-		shortLived: c.shortLived,
-		target:     target,
-		epoll:      epoll,
-		events:     make([]unix.EpollEvent, 512),
-		buf:        make([]byte, readBufferSize),
-		conns:      make([]conn, 0, c.conns),
-		startedAt:  time.Now(),
-		random:     rand.New(rand.NewPCG(1, 2)), // the same arrivals for every endpoint
+		script:    c.newScript(),
+		target:    target,
+		epoll:     epoll,
+		events:    make([]unix.EpollEvent, 512),
+		buf:       make([]byte, readBufferSize),
+		conns:     make([]conn, 0, c.conns),
+		startedAt: time.Now(),
+		random:    rand.New(rand.NewPCG(1, 2)), // the same arrivals for every endpoint
 	}
 	if target.tls != nil {
 		g.tlsBuf = make([]byte, tlsReadBufferSize)
 	}
-	ringSize := 1
-	for ringSize < c.pipeline {
-		ringSize *= 2
+	if c.shortLived {
+		g.stepsPerConn = len(c.turns())
 	}
+	pipeline := c.pipeline
 	if c.rate > 0 {
-		g.meanInterval, ringSize = 1e9/c.rate, maxOpenLoopInFlight
+		g.meanInterval, g.openConns, pipeline = 1e9/c.rate, c.conns, 0
 	}
-	for i := range c.conns {
-		g.conns = append(g.conns, conn{nextStep: c.firstStep(i, g.script.steps), startTimes: make([]int64, ringSize)})
+	conns := slices.Repeat([]conn{{pipeline: pipeline}}, c.conns)
+	if c.deepPipeline > 0 {
+		conns = append(conns, conn{pipeline: c.deepPipeline, untimed: true})
+	}
+	for i, next := range conns {
+		next.nextStep, next.startTimes = c.firstStep(i, g.script.steps), make([]int64, ringSize(next.pipeline))
+		g.conns = append(g.conns, next)
 		g.liveConns++
 		if err := g.connect(i); err != nil {
 			g.close()
@@ -112,6 +119,14 @@ func newGenerator(target dialTarget, c class) (*generator, error) {
 		}
 	}
 	return g, nil
+}
+
+// ringSize returns the length of conn.startTimes, which must be a power of two.
+func ringSize(pipeline int) int {
+	if pipeline == 0 {
+		return maxOpenLoopInFlight
+	}
+	return 1 << bits.Len(uint(pipeline-1))
 }
 
 // connect opens the connection at index and resets its reply cursor.
@@ -187,15 +202,12 @@ func (g *generator) measure(ctx context.Context, m *cpuMeter, settleTime, window
 	return res, nil
 }
 
-// startLoad sends the first batch on every connection (closed loop) or starts the schedule (open
-// loop).
+// startLoad sends the first batch on every connection in a closed loop, and starts the schedule of
+// the open loop.
 func (g *generator) startLoad() {
 	g.nextSendAt = g.now()
-	if g.meanInterval > 0 {
-		return
-	}
-	for i := range g.conns {
-		g.sendBatch(i, g.pipeline, g.now())
+	for i := g.openConns; i < len(g.conns); i++ {
+		g.sendBatch(i, g.conns[i].pipeline, g.now())
 	}
 }
 
@@ -278,7 +290,7 @@ func (g *generator) sendScheduled(now int64) {
 				g.sendBatch(g.nextConn, 1, g.nextSendAt)
 			}
 		}
-		if g.nextConn++; g.nextConn == len(g.conns) {
+		if g.nextConn++; g.nextConn == g.openConns {
 			g.nextConn = 0
 		}
 		g.nextSendAt += int64(g.random.ExpFloat64() * g.meanInterval)
@@ -347,7 +359,9 @@ func (g *generator) receive(index int) {
 	done, ok := g.script.match(&c.replyPos, g.buf[:n], c.inFlight())
 	mask := uint32(len(c.startTimes) - 1)
 	for range done {
-		g.latency.add(now - c.startTimes[c.head&mask])
+		if !c.untimed {
+			g.latency.add(now - c.startTimes[c.head&mask])
+		}
 		c.head++
 	}
 	g.answered += int64(done)
@@ -355,17 +369,17 @@ func (g *generator) receive(index int) {
 		g.failConn(index, "wrong reply: "+excerpt(g.buf[:n]))
 		return
 	}
-	if c.inFlight() > 0 || g.meanInterval > 0 || g.stopped {
+	if c.inFlight() > 0 || c.pipeline == 0 || g.stopped {
 		return
 	}
-	if g.shortLived {
+	if g.stepsPerConn > 0 && c.nextStep%g.stepsPerConn == 0 {
 		unix.Close(c.fd)
 		if err := g.connect(index); err != nil {
 			g.failConn(index, err.Error())
 			return
 		}
 	}
-	g.sendBatch(index, g.pipeline, now) // for short-lived connections, the latency includes connecting
+	g.sendBatch(index, c.pipeline, now) // for short-lived connections, the latency includes connecting
 }
 
 // readPlaintext reads once into g.buf, decrypting if necessary. A non-empty reason describes a

@@ -36,7 +36,7 @@ func (i *instance) dialTarget(c class) dialTarget {
 // startEndpoint starts a new instance of e and waits until it replies to PING. The caller must stop
 // it with stopEndpoint.
 func (bed *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, error) {
-	i := &instance{endpoint: e, port: bed.redisPort, tlsPort: bed.redisTLSPort, clientTLS: bed.certs.client}
+	i := &instance{endpoint: e, port: bed.masterPort, tlsPort: bed.redisTLSPort, clientTLS: bed.certs.client}
 	if e.binary == "" {
 		return i, nil
 	}
@@ -105,7 +105,11 @@ func (i *instance) verifyReplies(selected []class) error {
 			continue
 		}
 		for _, key := range []int{0, 3, 7, keyCount(c.valueSize) - 1} {
-			request, reply := i.adaptClass(c).exchange(key)
+			var request, reply []byte
+			for turn := range c.turns() {
+				command, answer := i.adaptClass(c).exchange(key*len(c.turns()) + turn)
+				request, reply = append(request, command...), append(reply, answer...)
+			}
 			if err := roundTrip(i.dialTarget(c), connTimeout, request, reply); err != nil {
 				return fmt.Errorf("%s: %s of %d bytes: %w", i.name, c.command, c.valueSize, err)
 			}

@@ -8,6 +8,8 @@
 // Method:
 //   - All proxies use the same Redis and are measured in turn within each round. Ratios are
 //     computed within a round, and the tables show medians.
+//   - Classes with a distant master get a second Redis, which every endpoint reaches through the
+//     same relay.
 //   - CPU time comes from the kernel's per-process clocks (see cpuTime), read at both ends of the
 //     window in which commands are counted.
 //   - The load generator is this process: one epoll thread that does nothing else during the
@@ -64,7 +66,7 @@ func main() {
 type options struct {
 	server    string // redis-server binary
 	window    time.Duration
-	distance  time.Duration // added to the round trip from holdfast to the master
+	distance  time.Duration // if set, replaces the distance of every class
 	rounds    int
 	classes   []class
 	endpoints []endpoint
@@ -81,7 +83,7 @@ func parseFlags(args []string) (options, error) {
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	binary := f.String("holdfast", "bin/holdfast", "the holdfast `binary`")
 	beforeBinary := f.String("before", "", "a second holdfast `binary`, measured in every class as the endpoints "+epBefore+" and "+epBeforeDedicated)
-	f.DurationVar(&o.distance, "distance", 0, "delay the master's replies to holdfast by this much; only for holdfast's endpoints and classes without replicas")
+	f.DurationVar(&o.distance, "distance", 0, "delay the master's replies by this much in every class, including the far ones; only for classes without replicas")
 	f.StringVar(&o.server, "redis", "redis-server", "the redis-server `binary`, also used for Sentinel")
 	f.DurationVar(&o.window, "duration", time.Second, "measurement window per endpoint and round; warm-up takes another quarter of it")
 	f.IntVar(&o.rounds, "rounds", 5, "number of times each endpoint is measured; idle classes run once")
@@ -91,7 +93,7 @@ func parseFlags(args []string) (options, error) {
 	f.BoolVar(&o.reload, "reload", false, "measure only the cost of a reload, with 100, 1 000 and 10 000 clients")
 	f.StringVar(&o.jsonPath, "json", "", "write the results of all runs to this `file`, updated after each class")
 	f.StringVar(&o.floorPort, "floor", "", "run as the baseline server for the floor endpoint on this `port`, instead of measuring")
-	f.StringVar(&o.relayPort, "relay", "", "run as the relay of -distance to this `port`, instead of measuring")
+	f.StringVar(&o.relayPort, "relay", "", "run as the relay of a distant master to this `port`, instead of measuring")
 	f.StringVar(&o.relayAddrPath, "relay-addr", "", "the `file` to which -relay writes its address")
 	if err := f.Parse(args); err != nil {
 		return o, err
@@ -112,10 +114,12 @@ func parseFlags(args []string) (options, error) {
 	if o.classes, err = selectClasses(*classList); err != nil {
 		return o, err
 	}
-	o.endpoints, o.skipped, err = selectEndpoints(allEndpoints(*binary, *beforeBinary, self), *endpointList)
-	if o.distance > 0 && o.relayPort == "" && (slices.ContainsFunc(o.endpoints, func(e endpoint) bool { return !e.isHoldfast }) || slices.ContainsFunc(o.classes, func(c class) bool { return c.withReplicas })) {
-		return o, errors.New("-distance needs -endpoints of holdfast only, and -classes without replicas")
+	if o.distance > 0 && o.relayPort == "" {
+		if o.classes, err = atDistance(o.classes, o.distance); err != nil {
+			return o, err
+		}
 	}
+	o.endpoints, o.skipped, err = selectEndpoints(allEndpoints(*binary, *beforeBinary, self), *endpointList)
 	return o, err
 }
 
@@ -150,31 +154,18 @@ func runBench(ctx context.Context, o options) error {
 	if err := tuneProcess(); err != nil {
 		return err
 	}
-	bed, err := newTestbed(ctx, o.server, o.classes, o.distance)
-	if err != nil {
-		return err
-	}
-	defer bed.close()
 	if o.reload {
+		bed, err := newTestbed(ctx, o.server, o.classes, o.distance)
+		if err != nil {
+			return err
+		}
+		defer bed.close()
 		return measureReloads(ctx, bed, o, os.Stdout)
-	}
-	instances, err := startEndpoints(ctx, bed, o)
-	if err != nil {
-		return err
 	}
 	rep := newReport(o)
 	rep.writeHeader(os.Stdout, o)
-	for _, c := range o.classes {
-		if err := rep.measureClass(ctx, bed, c, o.rounds, o.window, instances); err != nil {
-			return fmt.Errorf("%s: %w", c.name, err)
-		}
-		if err := rep.classTable(c, o.endpoints).write(os.Stdout); err != nil {
-			return err
-		}
-		if o.jsonPath == "" {
-			continue
-		}
-		if err := rep.save(o.jsonPath); err != nil {
+	for _, group := range groupByDistance(o.classes) {
+		if err := rep.measureGroup(ctx, o, group); err != nil {
 			return err
 		}
 	}
@@ -210,18 +201,47 @@ func tuneProcess() error {
 	return nil
 }
 
+// measureGroup measures classes with the same distance on a testbed of their own, and prints their
+// tables.
+func (r *report) measureGroup(ctx context.Context, o options, group []class) error {
+	bed, err := newTestbed(ctx, o.server, group, group[0].distance)
+	if err != nil {
+		return err
+	}
+	defer bed.close()
+	instances, err := startEndpoints(ctx, bed, o.endpoints, group)
+	if err != nil {
+		return err
+	}
+	for _, c := range group {
+		if err := r.measureClass(ctx, bed, c, o.rounds, o.window, instances); err != nil {
+			return fmt.Errorf("%s: %w", c.name, err)
+		}
+		if err := r.classTable(c, o.endpoints).write(os.Stdout); err != nil {
+			return err
+		}
+		if o.jsonPath == "" {
+			continue
+		}
+		if err := r.save(o.jsonPath); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // startEndpoints starts every endpoint that supports a selected class, and verifies its replies.
-func startEndpoints(ctx context.Context, bed *testbed, o options) ([]*instance, error) {
+func startEndpoints(ctx context.Context, bed *testbed, endpoints []endpoint, selected []class) ([]*instance, error) {
 	var all []*instance
-	for _, e := range o.endpoints {
-		if !slices.ContainsFunc(o.classes, e.supports) {
+	for _, e := range endpoints {
+		if !slices.ContainsFunc(selected, e.supports) {
 			continue
 		}
 		i, err := bed.startEndpoint(ctx, e)
 		if err != nil {
 			return nil, err
 		}
-		if err := i.verifyReplies(o.classes); err != nil {
+		if err := i.verifyReplies(selected); err != nil {
 			return nil, err
 		}
 		all = append(all, i)
@@ -296,9 +316,6 @@ func (r *report) writeHeader(w io.Writer, o options) {
 		r.When.Format(time.DateTime), r.Kernel, r.Cores, r.Window, r.Rounds, o.estimatedDuration().Round(time.Second))
 	fmt.Fprintf(w, "CPU time: from each process's CPU clock during the measurement window.\n"+
 		"cores: CPU usage in that window. A generator near 1 is the bottleneck. foreign: processes outside the benchmark.\n")
-	if o.distance > 0 {
-		fmt.Fprintf(w, "a relay delays the master's replies by %v\n", o.distance)
-	}
 	fmt.Fprintf(w, "redis: %s\n", r.Versions["redis"])
 	for _, e := range o.endpoints {
 		if v, ok := r.Versions[e.name]; ok {

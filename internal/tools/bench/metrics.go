@@ -159,6 +159,9 @@ const generatorSaturatedCores = 0.9
 // has a column for each endpoint that supports the class.
 func (r *report) classTable(c class, endpoints []endpoint) table {
 	t := table{title: c.name + ": " + c.title, header: []string{""}}
+	if c.distance > 0 {
+		t.title += fmt.Sprintf("; master %v away", c.distance)
+	}
 	rows := r.metricRows(c)
 	for _, row := range rows {
 		t.rows = append(t.rows, []string{row.name})

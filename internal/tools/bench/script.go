@@ -20,6 +20,10 @@ const (
 	tailLen = 32
 )
 
+// anyByte in an expected reply matches every byte. A reply may have one run of them, and no value
+// contains it.
+const anyByte = '?'
+
 // script is a cyclic sequence of requests and their expected replies. It is immutable, so all
 // connections share it.
 type script struct {
@@ -68,10 +72,10 @@ func keyCount(size int) int {
 var randomScripts = map[class]*script{}
 
 // newScript returns a script that reads or writes each key in turn, or random keys, in batches of up
-// to c.pipeline requests.
+// to c.pipeline or c.deepPipeline requests.
 func (c class) newScript() *script {
 	if c.randomKeys == 0 {
-		return c.buildScript(keyCount(c.valueSize))
+		return c.buildScript(keyCount(c.valueSize) * len(c.turns()))
 	}
 	if randomScripts[c] == nil {
 		randomScripts[c] = c.buildScript(2 * c.randomKeys)
@@ -85,12 +89,12 @@ func (c class) firstStep(conn, steps int) int {
 	if c.randomKeys > 0 {
 		return conn * steps / c.conns
 	}
-	return conn * c.pipeline % steps
+	return conn * c.pipeline * len(c.turns()) % steps
 }
 
 func (c class) buildScript(steps int) *script {
 	s := &script{steps: steps}
-	for i := range s.steps + c.pipeline {
+	for i := range s.steps + max(c.pipeline, c.deepPipeline) {
 		request, reply := c.exchange(i % s.steps)
 		e := newExpectedReply(reply)
 		if c.waitReplicas > 0 && i%c.pipeline == c.pipeline-1 {
@@ -109,7 +113,8 @@ func (c class) buildScript(steps int) *script {
 
 // exchange returns the request for a step and its complete reply.
 func (c class) exchange(step int) (request, reply []byte) {
-	key := step
+	turns := c.turns()
+	command, key := turns[step%len(turns)], step/len(turns)
 	if c.randomKeys > 0 {
 		random := rand.New(rand.NewPCG(uint64(step), 1)) // the same for every endpoint
 		if key = random.IntN(c.randomKeys); random.IntN(100) < c.writePercent {
@@ -118,6 +123,12 @@ func (c class) exchange(step int) (request, reply []byte) {
 		return getExchange(c.valueSize, key)
 	}
 	switch {
+	case c.command == loginCommands:
+		return loginExchange(command, c.valueSize, key)
+	case command == scriptCommand:
+		return scriptExchange(key)
+	case command == transactionCommand:
+		return rateLimitExchange(key)
 	case c.command == "SET" || key*100 < c.writePercent*keyCount(c.valueSize):
 		return setExchange(c.valueSize, key)
 	case c.command == mixedCommands && key%10 == 3:
@@ -166,13 +177,21 @@ func (c class) seedCommands() [][2][]byte {
 		request, reply := setExchange(c.valueSize, key)
 		all = append(all, [2][]byte{request, reply})
 	}
-	if c.command == mixedCommands {
+	switch {
+	case c.command == mixedCommands:
 		all = append(all, [2][]byte{encode("RPUSH", listName, listItem), []byte(":1\r\n")})
+	case c.command == loginCommands:
+		all = append(all, loginSeeds(c.valueSize)...)
+	case c.sends(scriptCommand) || c.sends(transactionCommand):
+		all = append(all, counterSeeds(keyCount(c.valueSize))...)
 	}
 	return all
 }
 
 func newExpectedReply(reply []byte) expectedReply {
+	if first := bytes.IndexByte(reply, anyByte); first >= 0 {
+		return expectedReply{head: reply[:first], tail: reply[bytes.LastIndexByte(reply, anyByte)+1:], size: len(reply)}
+	}
 	if len(reply) <= headLen {
 		return expectedReply{head: reply, size: len(reply)}
 	}

@@ -3,12 +3,12 @@
 package main
 
 import (
-	"bytes"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -113,7 +113,8 @@ func (s blockingSocket) Read(p []byte) (int, error) {
 	}
 }
 
-// expectReply reads exactly the bytes of want. On a mismatch, the error shows what was received.
+// expectReply reads exactly the bytes of want, which may contain anyByte. On a mismatch, the error
+// shows what was received.
 func expectReply(from io.Reader, want []byte) error {
 	buf := make([]byte, min(len(want), 64<<10))
 	for got := 0; got < len(want); {
@@ -125,7 +126,7 @@ func expectReply(from io.Reader, want []byte) error {
 			return fmt.Errorf("closed after %d of %d bytes", got, len(want))
 		case err != nil:
 			return err
-		case !bytes.Equal(buf[:n], want[got:got+n]):
+		case !slices.EqualFunc(buf[:n], want[got:got+n], func(b, w byte) bool { return b == w || w == anyByte }):
 			return fmt.Errorf("unexpected reply %s at byte %d, want %s", excerpt(buf[:n]), got, excerpt(want[got:]))
 		}
 		got += n

@@ -26,6 +26,7 @@ type testbed struct {
 	dir                     string // temporary, removed by close
 	redis                   *process
 	redisPort, sentinelPort int
+	masterPort              int // where endpoints reach Redis: redisPort, or that of the relay
 	redisTLSPort            int // 0 if no class uses TLS
 	replicaPorts            []int
 	certs                   *certFiles
@@ -48,12 +49,12 @@ func newTestbed(ctx context.Context, server string, selected []class, distance t
 			err = bed.startReplica(ctx, server, i)
 		}
 	}
-	masterPort := bed.redisPort
+	bed.masterPort = bed.redisPort
 	if err == nil && distance > 0 {
-		masterPort, err = bed.startRelay(ctx, distance)
+		bed.masterPort, err = bed.startRelay(ctx, distance)
 	}
 	if err == nil {
-		err = bed.startSentinel(ctx, server, masterPort)
+		err = bed.startSentinel(ctx, server)
 	}
 	if err == nil {
 		err = bed.seedData(selected)
@@ -114,7 +115,7 @@ func (bed *testbed) startReplica(ctx context.Context, server string, i int) erro
 
 // startSentinel uses a long down-after-milliseconds, so that a saturated Redis does not trigger a
 // failover.
-func (bed *testbed) startSentinel(ctx context.Context, server string, masterPort int) error {
+func (bed *testbed) startSentinel(ctx context.Context, server string) error {
 	var err error
 	if bed.sentinelPort, err = redistest.FreePort(); err != nil {
 		return err
@@ -124,7 +125,7 @@ port %d
 dir %s
 sentinel monitor %s 127.0.0.1 %d 1
 sentinel down-after-milliseconds %s 60000
-`, bed.sentinelPort, bed.dir, masterName, masterPort, masterName)
+`, bed.sentinelPort, bed.dir, masterName, bed.masterPort, masterName)
 	if err != nil {
 		return err
 	}
@@ -133,7 +134,7 @@ sentinel down-after-milliseconds %s 60000
 		return err
 	}
 	request := encode("SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
-	address := encode("127.0.0.1", fmt.Sprint(masterPort))
+	address := encode("127.0.0.1", fmt.Sprint(bed.masterPort))
 	return p.Await(ctx, func() error { return roundTrip(dialTarget{port: bed.sentinelPort}, time.Second, request, address) })
 }
 
