@@ -74,17 +74,8 @@ func newFloorServer(port int) (*floorServer, error) {
 		f.poll()
 		return f.numReady > 0
 	}
-	if f.listener, err = unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+	if f.listener, err = listen(port); err != nil {
 		return nil, err
-	}
-	if err := unix.SetsockoptInt(f.listener, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err != nil {
-		return nil, err
-	}
-	if err := unix.Bind(f.listener, &unix.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}}); err != nil {
-		return nil, fmt.Errorf("bind: %w", err)
-	}
-	if err := unix.Listen(f.listener, 4096); err != nil {
-		return nil, fmt.Errorf("listen: %w", err)
 	}
 	return f, f.register(f.listener)
 }

@@ -75,7 +75,7 @@ type options struct {
 	reload    bool   // only measure the cost of a reload
 	floorPort string // if set, run as the floor server on this port
 
-	relayPort, relayAddrPath string // if set, run as the relay; see serveRelay
+	relayPort, relayTargetPort int // if set, run as the relay; see serveRelay
 }
 
 func parseFlags(args []string) (options, error) {
@@ -93,8 +93,8 @@ func parseFlags(args []string) (options, error) {
 	f.BoolVar(&o.reload, "reload", false, "measure only the cost of a reload, with 100, 1 000 and 10 000 clients")
 	f.StringVar(&o.jsonPath, "json", "", "write the results of all runs to this `file`, updated after each class")
 	f.StringVar(&o.floorPort, "floor", "", "run as the baseline server for the floor endpoint on this `port`, instead of measuring")
-	f.StringVar(&o.relayPort, "relay", "", "run as the relay of a distant master to this `port`, instead of measuring")
-	f.StringVar(&o.relayAddrPath, "relay-addr", "", "the `file` to which -relay writes its address")
+	f.IntVar(&o.relayPort, "relay", 0, "run as the relay of a distant master on this `port`, instead of measuring")
+	f.IntVar(&o.relayTargetPort, "relay-to", 0, "the `port` to which -relay connects")
 	if err := f.Parse(args); err != nil {
 		return o, err
 	}
@@ -114,7 +114,7 @@ func parseFlags(args []string) (options, error) {
 	if o.classes, err = selectClasses(*classList); err != nil {
 		return o, err
 	}
-	if o.distance > 0 && o.relayPort == "" {
+	if o.distance > 0 && o.relayPort == 0 {
 		if o.classes, err = atDistance(o.classes, o.distance); err != nil {
 			return o, err
 		}
@@ -145,8 +145,8 @@ func runBench(ctx context.Context, o options) error {
 	if o.floorPort != "" {
 		return serveFloor(o.floorPort)
 	}
-	if o.relayPort != "" {
-		return serveRelay(ctx, o.relayPort, o.relayAddrPath, o.distance)
+	if o.relayPort != 0 {
+		return serveRelay(ctx, o.relayPort, o.relayTargetPort, o.distance)
 	}
 	for _, m := range o.skipped {
 		fmt.Fprintln(os.Stderr, "bench:", m)

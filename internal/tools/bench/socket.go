@@ -79,6 +79,25 @@ func connect(fd, port int) error {
 	}
 }
 
+// listen returns a non-blocking listener on a loopback port.
+func listen(port int) (int, error) {
+	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_STREAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return -1, err
+	}
+	if err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1); err == nil {
+		err = unix.Bind(fd, &unix.SockaddrInet4{Port: port, Addr: [4]byte{127, 0, 0, 1}})
+	}
+	if err == nil {
+		err = unix.Listen(fd, 4096)
+	}
+	if err != nil {
+		unix.Close(fd)
+		return -1, fmt.Errorf("listen on port %d: %w", port, err)
+	}
+	return fd, nil
+}
+
 // blockingSocket is an io.ReadWriter for the descriptor of a blocking socket.
 type blockingSocket int
 
