@@ -19,6 +19,10 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, serveFloor(os.Args[2]))
 		os.Exit(1)
 	}
+	if len(os.Args) > 1 && os.Args[1] == "-relay" {
+		main()
+		return
+	}
 	os.Exit(m.Run())
 }
 

@@ -130,6 +130,23 @@ func TestGeneratorCountsCorrectReplies(t *testing.T) {
 	}
 }
 
+func TestDeepPipelineIsCountedButNotTimed(t *testing.T) {
+	c := class{command: "GET", valueSize: 64, conns: 2, pipeline: 1, rate: 1000, deepPipeline: 300}
+	g, err := newGenerator(startFakeServer(t, c, correctReplies(c)), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer g.close()
+	if err := g.warmUp(t.Context(), 30*time.Millisecond); err != nil {
+		t.Fatal(err)
+	}
+	g.drain(t.Context())
+	small, deep := g.conns[0].tail+g.conns[1].tail, g.conns[2].tail
+	if g.errors > 0 || small == 0 || deep == 0 || deep%300 != 0 || g.latency.total != uint64(small) || g.answered != int64(small+deep) {
+		t.Errorf("sent %d and %d, %d answered, %d timed, error %q", small, deep, g.answered, g.latency.total, g.firstError)
+	}
+}
+
 func TestGeneratorReportsErrors(t *testing.T) {
 	for _, c := range []struct {
 		name, want string
@@ -207,8 +224,8 @@ func TestOpenIdleReportsRefusedConnections(t *testing.T) {
 	}
 }
 
-// TestInstalledEndpoints runs against a real Redis and every proxy that is installed.
-func TestInstalledEndpoints(t *testing.T) {
+func needRedis(t *testing.T) {
+	t.Helper()
 	if testing.Short() {
 		t.Skip("starts processes")
 	}
@@ -218,11 +235,17 @@ func TestInstalledEndpoints(t *testing.T) {
 		}
 		t.Skip(err)
 	}
+}
+
+// TestInstalledEndpoints runs against a real Redis and every proxy that is installed.
+func TestInstalledEndpoints(t *testing.T) {
+	needRedis(t)
 	selected := []class{
 		getClass("small", "", 64, 5, 1), getClass("big", "", 64<<10, 2, 1),
 		{command: "SET", valueSize: 64, conns: 2, pipeline: 1}, {command: mixedCommands, valueSize: 64, conns: 4, pipeline: 1},
 		withTLS(getClass("small", "", 64, 5, 1)), withTLS(getClass("big", "", 64<<10, 2, 1)),
 		{command: "GET", valueSize: 64, conns: 3, pipeline: 1, shortLived: true}, {command: "GET", valueSize: 64, conns: 3, pipeline: 1, useGoRedis: true},
+		smallClass("", "", "GET EVALSHA MULTI", 2, 4), {command: loginCommands, valueSize: 64, conns: 3, pipeline: 1, shortLived: true},
 	}
 	bed, err := newTestbed(t.Context(), "redis-server", selected, 0)
 	if err != nil {
