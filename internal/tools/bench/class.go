@@ -22,6 +22,7 @@ type class struct {
 	distance      time.Duration // added to every round trip to the master
 	idleConns     int           // connections that send one PING and then stay idle
 	useGoRedis    bool          // conns is the number of goroutines sharing one go-redis client and its pool
+	useBullMQ     bool          // conns is the worker's concurrency, and a job counts as one command
 	shortLived    bool          // each connection is closed and replaced once it has sent each of its commands
 	tls           bool          // clients use TLS; the endpoint connects to Redis in plaintext
 	writePercent  int           // percentage of commands that are SETs, sent consecutively unless randomKeys is set
@@ -68,6 +69,7 @@ var classes = []class{
 	smallClass("multi", "MULTI INCR EXPIRE EXEC in one write (counted as one command), 50 connections", transactionCommand, 50, 1),
 	smallClass("app", "GET 64 B, script and transaction in turn, 50 connections", "GET EVALSHA MULTI", 50, 1),
 	besideClass,
+	bullMQClass,
 	idleClass("idle5k", 5_000),
 	idleClass("idle15k", 15_000),
 	withReplicaReads(getClass("r50", "", smallValueSize, 50, 1), 0),
@@ -94,11 +96,16 @@ var classes = []class{
 	far(class{name: "connect", title: "connect, AUTH, SELECT, GET 64 B, close (counted as three commands): 10 connections at a time",
 		command: loginCommands, valueSize: smallValueSize, conns: 10, pipeline: 1, shortLived: true}),
 	far(besideClass),
+	far(bullMQClass),
 }
 
 // besideClass measures how much a deep pipeline delays other clients.
 var besideClass = class{name: "beside", title: "GET 64 B, open loop, 2 000/s over 10 connections, beside 1 connection with pipeline 5 000 (latency of the 10, throughput of all)",
 	command: "GET", valueSize: smallValueSize, conns: 10, pipeline: 1, rate: 2_000, deepPipeline: 5_000}
+
+// bullMQClass has a command only for verifyReplies.
+var bullMQClass = class{name: "bullmq", title: "BullMQ under Node.js: trivial jobs, one queue, one worker with concurrency 50 (a job is counted as one command)",
+	command: scriptCommand, valueSize: smallValueSize, conns: 50, pipeline: 1, useBullMQ: true}
 
 func smallClass(name, title, command string, conns, pipeline int) class {
 	return class{name: name, title: title, command: command, valueSize: smallValueSize, conns: conns, pipeline: pipeline}

@@ -94,7 +94,7 @@ func dataCommandsOnly(c class) string {
 		return "does not support transactions or blocking commands"
 	case c.command == loginCommands:
 		return "does not support users or SELECT"
-	case c.useGoRedis:
+	case c.useGoRedis || c.useBullMQ:
 		return "does not support HELLO"
 	}
 	return ""

@@ -13,21 +13,6 @@ import (
 	launch "holdfast/internal/testkit/rig"
 )
 
-// workload sends requests to an endpoint and measures the results.
-type workload interface {
-	warmUp(ctx context.Context, d time.Duration) error
-	measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error)
-	close()
-}
-
-// newWorkload opens the connections of a class. The caller must close the workload.
-func newWorkload(target dialTarget, c class) (workload, error) {
-	if c.useGoRedis {
-		return newGoRedisWorkload(target, c), nil
-	}
-	return newGenerator(target, c)
-}
-
 // goRedisWorkload imitates a typical application: goroutines share one go-redis client with default
 // options. It checks every value in full. Its CPU time is reported as the generator's.
 type goRedisWorkload struct {
@@ -35,12 +20,7 @@ type goRedisWorkload struct {
 	class   class
 	stop    chan struct{}
 	workers sync.WaitGroup
-
-	mu         sync.Mutex // guards the fields below
-	latency    histogram
-	answered   int64
-	errors     int64
-	firstError string
+	tally
 }
 
 func newGoRedisWorkload(target dialTarget, c class) *goRedisWorkload {
@@ -73,54 +53,8 @@ func (w *goRedisWorkload) runWorker(ctx context.Context, key int) {
 	}
 }
 
-func (w *goRedisWorkload) record(elapsed time.Duration, err error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if err == nil {
-		w.latency.add(int64(elapsed))
-		w.answered++
-		return
-	}
-	w.errors++
-	if w.firstError == "" {
-		w.firstError = err.Error()
-	}
-}
-
-// takeCounts returns and resets the latencies and the number of replies.
-func (w *goRedisWorkload) takeCounts() (histogram, int64) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	latency, answered := w.latency, w.answered
-	w.latency, w.answered = histogram{}, 0
-	return latency, answered
-}
-
-func (w *goRedisWorkload) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (res loadResult, err error) {
-	w.takeCounts()
-	if err := launch.Sleep(ctx, settleTime); err != nil {
-		return res, err
-	}
-	before, err := m.read()
-	if err != nil {
-		return res, err
-	}
-	_, settleReplies := w.takeCounts()
-	if err := launch.Sleep(ctx, window); err != nil {
-		return res, err
-	}
-	latency, answered := w.takeCounts()
-	after, err := m.read()
-	if err != nil {
-		return res, err
-	}
-	w.stopWorkers()
-	_, drainReplies := w.takeCounts()
-	res.usage, res.commands, res.totalCommands = after.since(before), answered, settleReplies+answered+drainReplies
-	res.p50, res.p99 = latency.quantile(0.50), latency.quantile(0.99)
-	res.p999, res.max = latency.quantile(0.999), time.Duration(latency.max)
-	res.errors, res.firstError = w.errors, w.firstError
-	return res, nil
+func (w *goRedisWorkload) measure(ctx context.Context, m *cpuMeter, settleTime, window time.Duration) (loadResult, error) {
+	return w.measureWindow(ctx, m, settleTime, window, w.stopWorkers)
 }
 
 // stopWorkers stops the workers and waits for their outstanding replies.

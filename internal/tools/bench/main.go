@@ -70,7 +70,7 @@ type options struct {
 	rounds    int
 	classes   []class
 	endpoints []endpoint
-	skipped   []string // a message for each endpoint that is not installed
+	skipped   []string // a message for each endpoint or class that is not installed
 	jsonPath  string
 	reload    bool   // only measure the cost of a reload
 	floorPort string // if set, run as the floor server on this port
@@ -120,6 +120,9 @@ func parseFlags(args []string) (options, error) {
 		}
 	}
 	o.endpoints, o.skipped, err = selectEndpoints(allEndpoints(*binary, *beforeBinary, self), *endpointList)
+	var skippedClasses []string
+	o.classes, skippedClasses = skipMissingBullMQ(o.classes)
+	o.skipped = append(o.skipped, skippedClasses...)
 	return o, err
 }
 
@@ -132,6 +135,8 @@ func (o options) estimatedDuration() time.Duration {
 			case !e.supports(c):
 			case c.idleConns > 0:
 				sum += 2*o.window*5/4 + 4*time.Second + time.Duration(c.idleConns)*100*time.Microsecond
+			case c.useBullMQ: // Node starts and warms up for each run
+				sum += time.Duration(o.rounds) * (o.window*5/4 + 2*time.Second)
 			default:
 				sum += time.Duration(o.rounds) * (o.window*5/4 + 20*time.Millisecond)
 			}

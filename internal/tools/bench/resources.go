@@ -60,6 +60,7 @@ func parseBusyTime(text []byte) (time.Duration, error) {
 type cpuMeter struct {
 	proxyPID  int   // process under test; 0 if the generator connects directly to Redis
 	redisPID  int   // the Redis master
+	clientPID int   // a process that counts as part of the generator; 0 if there is none
 	otherPIDs []int // other processes that the benchmark started
 }
 
@@ -84,6 +85,7 @@ func (m *cpuMeter) read() (cpuSample, error) {
 	clock(m.proxyPID, &s.proxy)
 	clock(m.redisPID, &s.redis)
 	clock(os.Getpid(), &s.generator)
+	clock(m.clientPID, &s.generator)
 	for _, pid := range m.otherPIDs {
 		clock(pid, &s.others)
 	}
