@@ -88,7 +88,7 @@ func (l *loop) dialShared(s *session) {
 	backend := s.backend
 	pool := backend.sharedPoolFor(sharedPoolKey(s))
 	pool.addWaiter(s)
-	if pool.dialing || pool.isFull(l.now, int(l.proxy.maxClients)) {
+	if pool.dialing || len(pool.upstreams) >= int(l.proxy.maxClients) {
 		return
 	}
 	k := pool.key
@@ -187,19 +187,14 @@ func (l *loop) addToSharedPool(pool *sharedPool, u *upstream) {
 	l.scheduleFlush(u) // retires it if the waiting sessions are gone
 }
 
-// retryWaiters retries attaching the pool's waiting sessions, in order. In the script lane it stops
-// at the first session that gets no upstream.
+// retryWaiters retries attaching the pool's waiting sessions, in order.
 func (l *loop) retryWaiters(pool *sharedPool) {
 	waiters := pool.waiters
 	pool.waiters = nil
-	for i, s := range waiters {
-		if s.wait.pool != pool {
-			continue
-		}
-		s.wait.pool = nil
-		if l.tryAttach(s); s.wait.pool == pool && pool.key.lane == laneScripts {
-			pool.waiters = append(pool.waiters, waiters[i+1:]...)
-			return
+	for _, s := range waiters {
+		if s.wait.pool == pool {
+			s.wait.pool = nil
+			l.tryAttach(s)
 		}
 	}
 }

@@ -48,9 +48,11 @@ type backend struct {
 	postponedCheckAt instant // when checkPostponed is due; zero if it is not
 	watchDeferrals   int     // calls of FinishWatches that have not resumed yet
 
+	execRefusedIn     *sentinel.View     // the View under which a transaction stayed open on a shared upstream
 	writesPaused      bool               // the node pauses writes but answers other commands
 	pinWritesUsers    map[string]bool    // users whose writes need an exclusive upstream, because they may not send cmdWaitBarrier
 	usersWithoutTable map[string]bool    // users for which the node did not return its command table
 	lastEntryDenied   map[string]instant // until when lookUpLastEntries skips a user
 	spares            sparePool
+	nextSpareDialAt   instant // see dialSpare
 }

@@ -24,6 +24,7 @@ type dialRequest struct {
 	role         upstreamRole
 	session      *session     // roleExclusive
 	pool         *sharedPool  // roleShared and roleAuthProbe
+	key          poolKey      // roleSpare
 	replica      *replicaConn // roleReplica
 	control      *controlConn // roleControl
 	backend      *backend
@@ -176,6 +177,8 @@ func (l *loop) finishDial(req dialRequest, c *connect.Conn, err error) {
 		l.onReplicaDialed(req, c, err)
 	case roleControl:
 		l.onControlConnDialed(req, c, err)
+	case roleSpare:
+		l.onSpareDialed(req, c, err)
 	case roleShared, roleAuthProbe:
 		l.onSharedDialed(req, c, err)
 	case roleExclusive:

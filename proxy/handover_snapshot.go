@@ -48,7 +48,11 @@ func (s *session) cannotHandOver() bool {
 	if s.listener.tunnel || !s.state.Known() || s.extras().handoverRefused || s.extras().backup != nil || s.in.abort.multi == multiWithCommands {
 		return true
 	}
-	u := s.upstream
+	return s.upstream.staysInProcess() && !s.pin.forDepth // that pin ends once the client is quiesced
+}
+
+// staysInProcess reports whether u, which may be nil, is exclusive and cannot be handed over.
+func (u *upstream) staysInProcess() bool {
 	return u.isExclusive() && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
 }
 
@@ -74,6 +78,8 @@ func (s *session) isQuiescent() bool {
 		return s.pending == nil || len(s.pending.Unsent()) == len(s.pending.Bytes())
 	case s.upstream.isShared():
 		return s.pending == nil
+	case s.pin.forDepth: // it is about to share an upstream again
+		return false
 	}
 	return s.upstream.isQuiescent() && !s.state.ExecInProgress()
 }
@@ -98,6 +104,9 @@ func (l *loop) detachWithTable(s *session, table snapshot.CommandTable) (Client,
 		In: bytes.Join(s.in.unparsedChunks(), nil), Out: s.out.buf, WriteLocation: s.lastSend.writeLocation(s.upstream), SinceLastSend: int64(l.now.Sub(s.lastSend.at)), RelayedBy: s.extras().relayedBy, ProxiedPeer: s.extras().proxiedPeer,
 		Stats:   [4]uint64{uint64(s.stats.connectedAt), s.stats.commands, s.stats.bytesIn, s.stats.bytesOut},
 		NodeIDs: s.extras().lookup.results(), PasswordUnchecked: (s.auth.passwordExempt || s.listener.cfg.Password == "" && !s.listener.cfg.Trust) && s.state.Identity() == nil,
+	}
+	if s.usesSharedPool() && s.hasTransaction() {
+		snap.Pin = command.PinMulti // releases up to 6eed6d8 cannot send a transaction on a shared upstream
 	}
 	snap.Refusals = s.wait.retry.refusals
 	snap.Attempts, snap.PinRemaining, snap.PinRemainingReason = s.wait.retry.failures, s.pin.remaining, s.pin.remainingReason

@@ -11,7 +11,7 @@ func (s *session) checkEssentials() error {
 	if counted := uint32(s.stats.commands) - s.stopwatch.answered; !s.listener.tunnel && counted != uint32(s.pending.NumClientCommands()) {
 		return fmt.Errorf("counters: %d of the session's commands are unanswered, but %d are pending", counted, s.pending.NumClientCommands())
 	}
-	if u := s.upstream; u != nil && u.usable() && !s.hasPlainState() && (u.shared != nil || u.stateVersion != s.state.Version()) {
+	if u := s.upstream; u != nil && u.usable() && !s.hasPlainState() && (u.shared != nil && !s.hasTransaction() || u.shared == nil && u.stateVersion != s.state.Version()) {
 		return errors.New("connection state: the upstream lacks the session's state")
 	}
 	return nil

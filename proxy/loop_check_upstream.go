@@ -78,10 +78,21 @@ func (l *loop) checkShared(u *upstream) error {
 	switch {
 	case u.backend.sharedPools[sh.pool.key] != sh.pool || occurrences(sh.pool.upstreams, u) != 1:
 		return errors.New("membership: the shared upstream is not listed exactly once in a pool of its backend")
+	case sh.inTransaction != nil && u.usable() && sh.firstWriter(u) != sh.inTransaction:
+		return errors.New("transaction: the next command on the shared upstream would be part of another client's transaction")
 	case sh.orderCheckOwner != nil && sh.orderCheckOwner.upstream != u:
 		return errors.New("reply order: the session that carries the order check has left")
 	}
 	return l.checkSharedWakeUp(u)
+}
+
+func (sh *sharedState) firstWriter(u *upstream) *session {
+	for _, w := range sh.writers {
+		if w.valid(u) {
+			return w.session
+		}
+	}
+	return nil
 }
 
 // checkSharedWakeUp checks that a shared upstream will be read, written and watched as needed.

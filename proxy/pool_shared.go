@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"slices"
+	"time"
 
 	"holdfast/proxy/command"
 )
@@ -15,10 +16,8 @@ const (
 	// laneWrites carries writes while the node has paused them but answers other commands, as after
 	// CLIENT PAUSE WRITE or FAILOVER.
 	laneWrites
-	// laneScripts carries scripts. While a script runs, Redis replies BUSY on all other
-	// connections, but only delays the commands that follow on the script's own connection. An
-	// upstream in this lane is therefore used by one session at a time, for as long as that session
-	// has pending commands.
+	// laneScripts carries scripts, and the commands that their clients pipeline with them. While a
+	// script runs, Redis replies BUSY on all other connections, but not to the commands behind it.
 	laneScripts
 )
 
@@ -33,10 +32,6 @@ func (backend *backend) laneFor(r command.Route) lane {
 	}
 	return laneDefault
 }
-
-// maxScriptUpstreams is how many sessions may use laneScripts concurrently, per key and loop.
-// Sessions whose scripts have stalled do not count.
-const maxScriptUpstreams = 64
 
 // sharedPool contains the shared upstreams of one key in one loop. There is usually one upstream;
 // more are added while a client's command blocks the first.
@@ -68,7 +63,7 @@ func (backend *backend) sharedPoolFor(k poolKey) *sharedPool {
 // for one.
 func (pool *sharedPool) pick(now instant) *upstream {
 	for _, u := range pool.upstreams {
-		if u.usable() && u.shared.leaseFor == nil && !u.isStalled(now) && (pool.key.lane != laneScripts || u.shared.isIdle() && len(pool.waiters) == 0) {
+		if u.usable() && u.shared.leaseFor == nil && !u.isStalled(now) {
 			return u
 		}
 	}
@@ -91,26 +86,6 @@ func (pool *sharedPool) reuseThrottled(now instant) {
 			u.lastProgressAt = now
 		}
 	}
-}
-
-// hasWaiter reports whether a session is waiting for the upstream's members to leave it.
-func (sh *sharedState) hasWaiter() bool {
-	pool := sh.pool
-	return sh.leaseFor != nil || pool.key.lane == laneScripts && len(pool.waiters) > 0 && len(pool.upstreams) >= maxScriptUpstreams
-}
-
-// isFull reports whether no more upstreams may be created.
-func (pool *sharedPool) isFull(now instant, limit int) bool {
-	if pool.key.lane != laneScripts || len(pool.upstreams) < maxScriptUpstreams {
-		return len(pool.upstreams) >= limit
-	}
-	active := 0
-	for _, u := range pool.upstreams {
-		if !u.isStalled(now) {
-			active++
-		}
-	}
-	return active >= maxScriptUpstreams || len(pool.upstreams) >= limit
 }
 
 // sharedState returns the shared state of the session's upstream, or nil if it has an exclusive
@@ -137,14 +112,47 @@ func (pool *sharedPool) addWaiter(s *session) {
 	pool.waiters = append(pool.waiters, s)
 }
 
-// offerToWaiters offers an unused upstream to the pool's waiters and reports whether it is in use
-// again.
-func (l *loop) offerToWaiters(u *upstream) bool {
-	pool := u.shared.pool
-	if pool.key.lane == laneScripts && len(pool.waiters) > 0 && u.usable() {
-		l.retryWaiters(pool)
+// laneKeepTime is how long an upstream stays in its pool after its last session has changed lanes. That
+// session is likely to come back, and would then have to set up the pool again.
+const laneKeepTime = 100 * time.Millisecond
+
+// switchLane moves a session to the target lane, and away from a blocked upstream. It returns false if
+// the session must first wait for its replies. Other commands may follow a client's script in the same
+// lane.
+func (l *loop) switchLane(s *session, target lane) bool {
+	switch {
+	case s.pending == nil && target == s.membership.lane:
+		if s.upstream != nil && s.upstream.shouldAvoid(l.now) {
+			l.detach(s)
+		}
+		return true
+	case s.pending == nil:
+	case target <= s.membership.lane:
+		return true
+	case !s.canMovePending():
+		s.in.stalled = true
+		return false
 	}
-	return len(u.shared.members) > 0
+	if sh := s.sharedState(); sh != nil {
+		sh.keepUntil = l.now.Add(laneKeepTime)
+		l.detach(s)
+	}
+	s.membership.lane = target
+	return true
+}
+
+// canMovePending reports whether the session can take its pending commands from a shared upstream to
+// another one. They are written at the end of the round, so that is usual within a pipeline.
+func (s *session) canMovePending() bool {
+	if s.phase != phaseAttached || !s.upstream.usable() || s.pending.AwaitsSharedReply() || s.pending.HasRetries() || s.state.InMulti() {
+		return false
+	}
+	for e := range s.pending.All() {
+		if e.Kind != command.Plain && e.Kind != command.Script && e.Kind != command.Multi && e.Kind != command.Exec {
+			return false // it may concern the connection that it was queued for
+		}
+	}
+	return true
 }
 
 // retire removes an upstream from its shared pool, then keeps it as a spare or closes it.

@@ -38,7 +38,7 @@ func (p *sparePool) find(k poolKey, label command.Label) (found *upstream) {
 	return found
 }
 
-// takeSpare attaches a session without pending commands to a spare with key k, and reports whether
+// takeSpare attaches a session that has sent no pending command to a spare with key k, and reports whether
 // it did.
 func (l *loop) takeSpare(s *session, k poolKey) bool {
 	if s.backend.view != s.backend.master.tracker.View() || !s.backend.view.Serving() || !s.backend.priority.isOver(l.now) {

@@ -56,9 +56,6 @@ func (l *loop) sendSyntheticReplies(s *session) bool {
 // onAllAnswered is called when a session has no pending commands left. It returns false if the
 // session is closed.
 func (l *loop) onAllAnswered(s *session) bool {
-	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
-		l.detach(s) // other sessions may be waiting for this upstream
-	}
 	if s.membership.targetKey != nil {
 		l.finishPoolSwitch(s)
 	}

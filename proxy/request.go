@@ -34,14 +34,28 @@ func (l *loop) processInput(s *session, buf []byte, at int) {
 // before any command that it has not begun to scan; advance offers the rest again.
 func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 	for {
-		if !s.numberHeldInput(len(buf)) { // held commands are accepted one by one, each with its own deadline
+		isHeld := s.numberHeldInput(len(buf)) // held commands are accepted one by one, each with its own deadline
+		if !isHeld {
 			if n := l.acceptFastPath(s, buf); n > 0 {
 				buf, at = buf[n:], 0
 				l.releaseScanner(s) // it may have seen the start of the first command
 			}
 		}
-		if len(buf) == 0 || at == 0 && s.upstream.isShared() && s.pending != nil && s.pending.Len() >= maxSharedInFlight {
-			return buf
+		if len(buf) == 0 {
+			return nil
+		}
+		if at == 0 && s.in.partial == partialBuffered && s.pending != nil && s.pending.Len() >= l.inFlightLimit(s) {
+			if !s.upstream.isShared() || !l.onDeepPipeline(s) {
+				return buf
+			}
+			continue
+		}
+		if size, r := l.findTransaction(s, buf); size > 0 && !isHeld {
+			if l.releaseScanner(s); !l.acceptTransaction(s, buf[:size], &r) {
+				return buf
+			}
+			buf, at = buf[size:], 0
+			continue
 		}
 		if s.in.scanner == nil {
 			s.in.scanner = popOrNew(&l.buffers.scanners)
@@ -67,19 +81,25 @@ func (l *loop) acceptCommands(s *session, buf []byte, at int) (rest []byte) {
 	}
 }
 
+// takesOrdinaryCommands reports whether the session's next input begins a command, and no state of the
+// session calls for a look at each one.
+func (l *loop) takesOrdinaryCommands(s *session) bool {
+	return !s.isUnauthenticated() && !s.in.stalled && s.in.partial == partialBuffered && !s.in.abort.active() && !l.failsFast(s) &&
+		(s.pin.remaining == 0 || !s.listener.shared) && (len(s.backend.pinWritesUsers) == 0 || !s.backend.pinWritesUsers[sessionKey(s).user])
+}
+
 // acceptFastPath accepts the plain commands at the start of buf, and returns their size. These are
-// the vast majority. It is a shortcut for handleCommand on a shared upstream.
+// the vast majority. It is a shortcut for handleCommand that never changes the session's upstream.
 func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 	u, table := s.upstream, s.backend.master.server.Table()
-	if !u.isShared() || table == nil || !u.usable() || s.phase != phaseAttached || !s.auth.authenticated ||
-		s.in.stalled || s.in.partial != partialBuffered || s.in.abort.active() || l.failsFast(s) || s.pin.remaining > 0 ||
-		s.pending == nil && (s.backend.writesPaused || s.membership.lane != laneDefault || u.shouldAvoid(l.now)) || s.backend.pinWritesUsers[u.shared.pool.key.user] {
+	if s.phase != phaseAttached || !u.usable() || table == nil || !l.takesOrdinaryCommands(s) ||
+		s.pending == nil && (!u.isShared() || s.backend.writesPaused || s.membership.lane != laneDefault || s.membership.expectDeep > 0 || u.shouldAvoid(l.now)) {
 		return 0
 	}
 	var r *command.Route
 	var lastName []byte
-	count, defersWrites := 0, l.defersWrites(s)
-	for size < len(buf) && (s.pending == nil || s.pending.Len() < maxSharedInFlight) {
+	count, limit, defersWrites := 0, l.inFlightLimit(s), l.defersWrites(s)
+	for size < len(buf) && (s.pending == nil || s.pending.Len() < limit) {
 		n, name := resp.WholeRequest(buf[size:])
 		if len(name) == 0 || string(name) != string(lastName) {
 			r, lastName = table.FastPathRoute(name), name
@@ -118,6 +138,9 @@ func (l *loop) forward(s *session) {
 		}
 		l.startStopwatch(s)
 		s.chooseTimedCommand()
+		if s.pending.Len() > maxSharedInFlight {
+			s.membership.expectDeep = deepPipelineMemory
+		}
 	}
 	l.flush(s)
 }
@@ -180,6 +203,7 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 	if s.usesSharedPool() {
 		l.pin(s, command.PinLarge, sessionKey(s))
 	}
+	s.pin.forDepth = false // the rest of this command must be read
 	if s.upstream != nil && s.backend.master.tracker.View() != s.upstream.view {
 		s.upstream.setState(upstreamSuspended) // the task that announces the new View has not run yet
 	}

@@ -75,6 +75,8 @@ type membership struct {
 	writerSeq uint32   // sequence number of its valid entry in sharedState.writers
 	queued    bool     // it has a valid entry in sharedState.writers
 	lane      lane     // the lane of its pending commands
+
+	expectDeep uint8 // how many more pipelines are treated as deep from their first command
 }
 
 // pinState records why a session has, or is about to get, an exclusive upstream.
@@ -84,6 +86,7 @@ type pinState struct {
 	unknownState    bool        // a command has given its upstream state that cannot be replayed
 	remaining       uint8       // how many more commands need an exclusive upstream
 	remainingReason command.Pin // the reason for remaining
+	forDepth        bool        // the only reason is a deep pipeline
 }
 
 // authState records whether a client may send commands.

@@ -196,7 +196,7 @@ func (l *loop) discardInput(s *session) {
 // readSize returns the maximum size of one read from a client.
 func (l *loop) readSize(s *session) int {
 	switch {
-	case !s.listener.shared || s.pin.reason != command.PinNone:
+	case !s.listener.shared || s.pin.reason != command.PinNone && !s.pin.forDepth:
 		return len(l.buf) * 2 // the whole buffer
 	case s.tls != nil:
 		return sharedReadSize + tlsio.MaxBuffered

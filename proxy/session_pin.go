@@ -42,35 +42,30 @@ func (l *loop) ensureUpstream(s *session, r command.Route, frame []byte) bool {
 		if r.Writes && len(s.backend.pinWritesUsers) > 0 && s.backend.pinWritesUsers[sessionKey(s).user] {
 			s.pin.pinTemporarily(command.PinBlocking)
 		}
-		reason := s.pinReason(r)
-		if reason != command.PinNone && s.pin.reason == command.PinNone && !l.pin(s, reason, s.keyAfterCommand(r.Kind, frame)) {
+		switch reason := s.pinReason(r); {
+		case reason == command.PinNone:
+		case s.pin.forDepth:
+			s.setPin(reason)
+		case s.pin.reason == command.PinNone && !l.pin(s, reason, s.keyAfterCommand(r.Kind, frame)):
 			return false
 		}
-		if s.pin.reason == command.PinNone && !l.switchLane(s, s.backend.laneFor(r)) {
-			return false
-		}
+	}
+	return l.attachFor(s, r)
+}
+
+// attachFor is ensureUpstream once the pin that the command needs, if any, is set.
+func (l *loop) attachFor(s *session, r command.Route) bool {
+	if s.usesSharedPool() && s.pending == nil && s.membership.expectDeep > 0 {
+		s.membership.expectDeep--
+		l.pinForDepth(s)
+	}
+	if s.usesSharedPool() && !l.switchLane(s, s.backend.laneFor(r)) {
+		return false
 	}
 	if s.phase == phaseIdle {
 		l.requestUpstream(s)
 	}
 	return s.phase == phaseAttached && s.upstream.usable()
-}
-
-// switchLane moves a session without pending commands to the target lane, and away from a blocked
-// upstream. It returns false if the session must first wait for its replies. Other commands may
-// follow a client's script in the same lane.
-func (l *loop) switchLane(s *session, target lane) bool {
-	switch {
-	case s.pending == nil:
-		if s.upstream != nil && (s.membership.lane != target || s.upstream.shouldAvoid(l.now)) {
-			l.detach(s)
-		}
-		s.membership.lane = target
-	case target > s.membership.lane:
-		s.in.stalled = true
-		return false
-	}
-	return true
 }
 
 // pinPermanently pins a session that has sent a command whose effect on the connection holdfast
@@ -108,6 +103,7 @@ func (l *loop) pinForClientCommand(s *session) {
 // setPin sets the reason why a session has an exclusive upstream; command.PinNone means that it
 // shares one. All changes go through setPin to keep the counters correct.
 func (s *session) setPin(reason command.Pin) {
+	s.pin.forDepth = false
 	if s.pin.reason == reason || s.pin.reason == command.PinMode {
 		return
 	}
@@ -127,10 +123,7 @@ func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 	if s.stallIfPending() {
 		return false
 	}
-	previous := s.upstream
-	if l.detach(s); previous != nil {
-		l.flushOrRetire(previous) // if now unused, it becomes a spare and is taken below
-	}
+	l.leaveSharedUpstream(s)
 	s.setPin(reason)
 	k := sessionKey(s)
 	if target != k && l.takeSpare(s, target) {
@@ -144,11 +137,21 @@ func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 	return false
 }
 
+// leaveSharedUpstream detaches a session that is about to be pinned. If its upstream is now unused, that
+// becomes a spare, which the session can take.
+func (l *loop) leaveSharedUpstream(s *session) {
+	previous := s.upstream
+	if l.detach(s); previous.isShared() {
+		previous.shared.keepUntil = 0
+		l.flushOrRetire(previous)
+	}
+}
+
 // returnToShared unpins a session that no longer needs its exclusive upstream, and releases that
 // upstream.
 func (l *loop) returnToShared(s *session) {
 	u := s.upstream
-	if u == nil || s.pin.reason == command.PinNone || u.isShared() || s.pin.isNeeded() || s.has(blocksSharing) || !s.hasPlainState() || s.in.hasUnparsed() || !u.isReusable() {
+	if u == nil || s.pin.reason == command.PinNone || u.isShared() || s.pin.isNeeded() || s.has(blocksSharing) || !s.hasPlainState() || s.in.hasUnparsed() && !s.pin.forDepth || !u.isReusable() {
 		return
 	}
 	s.upstream = nil

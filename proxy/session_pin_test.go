@@ -215,8 +215,9 @@ func TestSpareIsReused(t *testing.T) {
 	bystander, c := env.dial(), env.dial()
 	bystander.doExpect(pong, "PING")
 	for range 50 {
-		c.send(encodePipeline("MULTI", "INCR n", "EXEC"))
-		c.expect(ok, queued)
+		c.doExpect(ok, "MULTI")
+		c.send(encodePipeline("INCR n", "EXEC"))
+		c.expect(queued)
 		c.read()
 	}
 	if st := env.counters(); st.UpstreamsOpened != 2 || st.Pins["transaction"] != 50 || env.numSpares() != 1 {

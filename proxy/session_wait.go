@@ -110,11 +110,11 @@ func (l *loop) isWindowFull(s *session) bool {
 	sh := s.sharedState()
 	switch {
 	case sh == nil:
-		return s.pending.Len() >= maxInFlight
+		return s.pending.Len() >= l.inFlightLimit(s)
 	case s.in.hasUnparsed() && s.pending.Len() > maxSharedInFlight/2: // resuming copies the buffered input, so it should be rare
 		return true
 	}
-	return s.pending.Len() >= maxSharedInFlight || l.isSlowClient(s) || sh.hasWaiter()
+	return s.pending.Len() >= maxSharedInFlight || l.isSlowClient(s) || sh.leaseFor != nil
 }
 
 // hasHeldCommand reports whether the session has a command that hold.max_wait applies to. Clients

@@ -12,20 +12,24 @@ import (
 type replyOrder struct{ runs fifo[replyRun] }
 
 type replyRun struct {
-	session *session
-	count   int
+	session    *session
+	count      int
+	endsInExec bool
 }
 
 func (o *replyOrder) empty() bool { return o.runs.len() == 0 }
 
 // add records that count commands of s have been written, at least partially.
 func (o *replyOrder) add(s *session, count int) {
-	if runs := o.runs.items(); len(runs) > 0 && runs[len(runs)-1].session == s {
+	if runs := o.runs.items(); len(runs) > 0 && runs[len(runs)-1].session == s && !runs[len(runs)-1].endsInExec {
 		runs[len(runs)-1].count += count
 	} else if count > 0 {
-		o.runs.push(replyRun{s, count})
+		o.runs.push(replyRun{session: s, count: count})
 	}
 }
+
+// markExec records that the command that was added last is an EXEC.
+func (o *replyOrder) markExec() { o.runs.items()[o.runs.len()-1].endsInExec = true }
 
 // next returns the session that the next reply belongs to, or nil if no reply is expected.
 func (o *replyOrder) next() *session {
@@ -35,13 +39,14 @@ func (o *replyOrder) next() *session {
 	return o.runs.items()[0].session
 }
 
-// pop records that the next reply has arrived.
-func (o *replyOrder) pop() {
+// pop records that the next reply has arrived, and reports whether it is the reply to an EXEC.
+func (o *replyOrder) pop() (isExec bool) {
 	r := &o.runs.items()[0]
-	r.count--
-	if r.count == 0 {
+	if r.count--; r.count == 0 {
+		isExec = r.endsInExec
 		o.runs.pop()
 	}
+	return isExec
 }
 
 // discardSession is the placeholder owner of replies that no session is waiting for.

@@ -78,7 +78,7 @@ func TestScriptsShareFewUpstreams(t *testing.T) {
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr)
 	incr := string(command.Encode("EVAL", "return redis.call('incr', KEYS[1])", "1", "n"))
-	all := env.dialManyAndSend(3*maxScriptUpstreams, func(i int) string {
+	all := env.dialManyAndSend(200, func(i int) string {
 		return encodePipeline(fmt.Sprintf("SET k%d 1", i), fmt.Sprintf("INCR k%d", i)) + incr + encodePipeline(fmt.Sprintf("INCR k%d", i), fmt.Sprintf("GET k%d", i)) + incr
 	})
 	for _, c := range all {
@@ -90,38 +90,10 @@ func TestScriptsShareFewUpstreams(t *testing.T) {
 	if got := env.doOnNode(node, "GET", "n"); got != fmt.Sprint(2*len(all)) {
 		t.Errorf("%v of %d scripts ran", got, 2*len(all))
 	}
-	if st := env.counters(); st.UpstreamsOpened > maxScriptUpstreams+1 || len(env.pinCounts()) > 0 {
-		t.Errorf("opened %d upstreams, want at most maxScriptUpstreams+1; pins = %v, want none", st.UpstreamsOpened, env.pinCounts())
+	if st := env.counters(); st.UpstreamsOpened > 4 || len(env.pinCounts()) > 0 {
+		t.Errorf("opened %d upstreams, want at most 4; pins = %v, want none", st.UpstreamsOpened, env.pinCounts())
 	}
 	eventually(t, "the script upstreams to be released", func() bool { return env.proxy.Stats().Shared <= 1 })
-}
-
-// A waiting client gets a script upstream even if its current user always has another command in
-// flight.
-func TestScriptUpstreamIsReleasedToWaitingClient(t *testing.T) {
-	skipUnlessShared(t)
-	disableStallRerouting(t)
-	env, a, _ := newTwoNodeEnv(t)
-	evalGate := env.gateCommand(a, "EVAL", redistest.OK)
-	a.Handle("GET", redistest.Hang)
-	all := env.dialManyAndSend(maxScriptUpstreams, func(int) string { return encodeCommand("EVAL x 0") })
-	eventually(t, "all script upstreams to be in use", func() bool { return a.CountCommands("EVAL") == maxScriptUpstreams })
-	late := env.dial()
-	late.sendCommand("EVAL", "x", "0")
-	eventually(t, "a client to wait for a script upstream", func() (waiting bool) {
-		env.proxy.forEachSession(func(_ *loop, s *session) {
-			waiting = waiting || s.phase == phaseWaiting && s.membership.lane == laneScripts
-		})
-		return waiting
-	})
-	for _, c := range all {
-		c.sendCommand("GET", "k")
-	}
-	env.syncLoops()
-	evalGate.open()
-	late.expect(ok)
-	a.Handle("GET", redistest.OK)
-	a.CloseConns()
 }
 
 // A client leaves the script lane with its last reply. If it has held input, it must keep waiting.

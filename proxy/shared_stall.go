@@ -77,14 +77,9 @@ func (sh *sharedState) isIdle() bool { return len(sh.members) == 0 && sh.replyOr
 // That is the case if this one is stalled, or if it was only added because the pool's first
 // upstream was stalled and that one has recovered.
 func (u *upstream) shouldAvoid(now instant) bool {
-	sh := u.shared
-	switch first := sh.pool.upstreams[0]; sh.pool.key.lane {
-	case laneDefault:
-		return u.isStalled(now) || u != first && !first.isStalled(now)
-	case laneWrites:
-		return u.isStalled(now)
-	}
-	return false // in laneScripts, each session has an upstream to itself
+	pool := u.shared.pool
+	first := pool.upstreams[0]
+	return u.isStalled(now) || u != first && pool.key.lane != laneWrites && !first.isStalled(now)
 }
 
 // recordProgress records that a reply has arrived on a shared upstream.
@@ -143,6 +138,8 @@ func (l *loop) checkWatched() {
 			l.checkReplicaProgress(u.replica)
 		case u.isShared() && !u.shared.replyOrder.empty():
 			l.checkSharedProgress(u)
+		case u.isShared() && len(u.shared.members) == 0:
+			l.scheduleFlush(u) // to retire it after keepUntil
 		}
 	}
 }

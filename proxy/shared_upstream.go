@@ -20,9 +20,11 @@ type sharedState struct {
 	replyOrder    replyOrder    // the sessions that expect replies
 	writers       []writerEntry // sessions with unsent commands, in order
 	orphanedBytes []byte        // the unwritten rest of a command whose session has left
+	inTransaction *session      // the session whose MULTI has been written, but not its EXEC
 	slowClient    *session      // a session that is not reading its replies
 	reroutedOneAt instant       // lastProgressAt when a single session was last rerouted; see rerouteStalled
 	reroutedAllAt instant       // lastProgressAt when all eligible sessions were last rerouted
+	keepUntil     instant       // it is not retired before then; see laneKeepTime
 
 	rerouting         bool     // sessions are leaving it; one that came back now would get the replies that it has left
 	repliedSinceCheck bool     // a reply has arrived since the last order check was sent
@@ -80,7 +82,11 @@ func (l *loop) flushOrRetire(u *upstream) {
 		l.leaseWhenIdle(u)
 		return
 	}
-	if len(sh.members) == 0 && (!u.usable() || sh.replyOrder.empty() && len(sh.orphanedBytes) == 0) && !l.offerToWaiters(u) {
+	switch {
+	case len(sh.members) > 0, u.usable() && (!sh.replyOrder.empty() || len(sh.orphanedBytes) > 0):
+	case u.usable() && l.now < sh.keepUntil:
+		l.watch(u)
+	default:
 		l.retire(u)
 	}
 }
@@ -158,7 +164,7 @@ func (l *loop) accountWritten(u *upstream, n int) {
 	for _, w := range sh.writers {
 		if s := w.session; w.valid(u) {
 			written := min(n, len(s.pending.Unsent()))
-			sh.replyOrder.add(s, s.pending.MarkSentShared(written))
+			sh.recordWritten(s, written)
 			n -= written
 			l.onSentToMaster(s)
 			l.limitLog(s)
@@ -175,11 +181,30 @@ func (l *loop) accountWritten(u *upstream, n int) {
 	sh.writers = sh.writers[:remaining]
 }
 
+// recordWritten records that n more bytes of the session's commands were written.
+func (sh *sharedState) recordWritten(s *session, n int) {
+	for ; ; n = 0 {
+		count, boundary := s.pending.MarkSentShared(n)
+		switch sh.replyOrder.add(s, count); boundary {
+		case command.Multi:
+			sh.inTransaction = s
+		case command.Exec:
+			sh.inTransaction = nil
+			sh.replyOrder.markExec()
+		default:
+			return
+		}
+	}
+}
+
 // detachShared removes a session from a shared upstream. A partially written command must still be
 // completed, or the node would read the next command as the rest of it.
 func (l *loop) detachShared(s *session, u *upstream) {
 	s.membership.queued = false // invalidates its entry in writers
 	u.shared.finishOrderCheck(s)
+	if u.shared.inTransaction == s {
+		u.setState(upstreamDraining) // the next command would become part of its transaction
+	}
 	if s.pending != nil {
 		u.shared.orphanedBytes = append(u.shared.orphanedBytes, s.pending.PartialRemainder()...)
 		if !u.usable() && len(u.shared.orphanedBytes) > 0 {
@@ -208,7 +233,7 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 		l.deliver(u, in)
 		in.to, in.fastPath = s, u.canUseFastPath(s)
 	}
-	sh.replyOrder.pop()
+	isExec := sh.replyOrder.pop()
 	mayBeOrderCheck := sh.orderCheckOwner != nil && typ != '$' && typ != '+' && typ != ':'
 	switch {
 	case in.fastPath && typ != '-' && !mayBeOrderCheck && l.popPlain(s):
@@ -225,6 +250,10 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 		l.recordProgress(u)
 		l.handleSessionReply(u, in)
 		in.fastPath = u.canUseFastPath(s)
+	}
+	if isExec && (typ == '-' && !endsTransaction(in.reply()) || s.upstream == u && s.state.ExecInProgress()) {
+		l.onTransactionLeftOpen(u, in)
+		return false
 	}
 	return true
 }
@@ -291,7 +320,7 @@ func (l *loop) streamSharedReply(u *upstream, in *replyBuffer) {
 // reply that takes the slow path can change the result.
 func (u *upstream) canUseFastPath(s *session) bool {
 	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
-		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.HasRetries()
+		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.HasRetries() && !s.state.InMulti()
 }
 
 // onSharedLost recovers the pending commands of all members. expected is set if the upstream was

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/resp"
@@ -71,9 +72,12 @@ func (l *loop) recoverAndDetach(s *session) {
 		return
 	}
 	l.detach(s)
-	if s.pending == nil {
+	switch {
+	case s.usesSharedPool() && (s.state.InMulti() || s.pending.Contains(command.Multi)):
+		s.setPin(command.PinMulti) // what is left of it may not be whole
+	case s.pending == nil:
 		s.tryUnpin()
-	} else if s.usesSharedPool() && s.pin.remaining > 0 {
+	case s.usesSharedPool() && s.pin.remaining > 0:
 		s.setPin(s.pin.remainingReason)
 	}
 	if l.sendRecoveredReplies(s) && !s.awaitsOnlyInput() {

@@ -123,7 +123,7 @@ func (s *State) transientSteps() (steps []Step) {
 		if t.queueLost || t.aborts {
 			add(Abort, 1, true, "MULTI queue")
 		} else if t.commands > 0 {
-			add(t.queue, t.commands, true, "MULTI queue")
+			add(slices.Clone(t.queue), t.commands, true, "MULTI queue") // the steps may outlive the transaction
 		}
 	}
 	return steps

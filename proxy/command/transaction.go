@@ -3,6 +3,7 @@ package command
 import (
 	"bytes"
 	"iter"
+	"sync"
 
 	"holdfast/resp"
 )
@@ -39,7 +40,19 @@ func (s *State) ConsumeCaching() {
 // Begin applies an accepted MULTI.
 func (s *State) Begin() {
 	s.changes++
-	s.multi = &transaction{}
+	s.multi = transactions.Get().(*transaction)
+}
+
+// transactions recycles those that were executed, so that an ordinary one allocates nothing.
+var transactions = sync.Pool{New: func() any { return new(transaction) }}
+
+const maxRecycledQueue = 32 << 10
+
+func (t *transaction) recycle() {
+	if cap(t.queue) <= maxRecycledQueue {
+		*t = transaction{queue: t.queue[:0]}
+		transactions.Put(t)
+	}
 }
 
 // End records that the transaction was executed or discarded. The server also unwatches all keys.
@@ -174,6 +187,7 @@ func (s *State) Execute(frame []byte, onScript func(cmd, result []byte)) {
 		return
 	case !t.stateful && !t.loadsScripts && (len(frame) == 0 || !s.Subscribed()):
 		s.End()
+		t.recycle()
 		return
 	}
 	if t.executing { // a large result arrived after the announced ones, and more may follow

@@ -367,16 +367,27 @@ func (q *Queue) DropLast() {
 func (q *Queue) MarkSent(n int) { q.sentOff += n }
 
 // MarkSentShared records that n more bytes were written to a shared upstream, and returns how many
-// commands start within them.
-func (q *Queue) MarkSentShared(n int) (started int) {
+// commands start within them. It stops after a MULTI or EXEC, and returns that kind as boundary; the
+// caller must then call it again with 0. Otherwise boundary is command.Plain.
+func (q *Queue) MarkSentShared(n int) (started int, boundary command.Kind) {
 	q.sentOff += n
-	for ; q.firstUnsent < len(q.entries) && q.firstUnsentOff < q.sentOff; q.firstUnsent++ {
-		if q.entries[q.firstUnsent].Kind != command.LocalReply {
+	for q.firstUnsent < len(q.entries) && q.firstUnsentOff < q.sentOff {
+		e := &q.entries[q.firstUnsent]
+		q.firstUnsent++
+		q.firstUnsentOff += int(e.size)
+		if e.Kind != command.LocalReply {
 			started++
 		}
-		q.firstUnsentOff += int(q.entries[q.firstUnsent].size)
+		if e.Kind == command.Multi || e.Kind == command.Exec {
+			return started, e.Kind
+		}
 	}
-	return started
+	return started, command.Plain
+}
+
+// Contains reports whether any of the commands is of kind k. q may be nil.
+func (q *Queue) Contains(k command.Kind) bool {
+	return q != nil && slices.ContainsFunc(q.entries[q.head:], func(e Entry) bool { return e.Kind == k })
 }
 
 // AwaitsSharedReply reports whether an unanswered command has been written, even partially, to a

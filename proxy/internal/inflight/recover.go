@@ -217,6 +217,9 @@ func (q *Queue) CanReroute(t *command.Table) bool {
 		switch e.Fate(cmd, Evidence{Table: t}) {
 		case Keep, Drop:
 		case Resend, Reissue:
+			if e.Kind == command.Multi || e.Kind == command.Exec { // the commands between them decide
+				continue
+			}
 			if !e.Kind.Resendable(cmd) && (e.Kind != command.Plain || e.Flags != 0 || route.Pauses || route.Kills) {
 				return false
 			}

@@ -1,0 +1,95 @@
+package proxy
+
+import (
+	"time"
+
+	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
+)
+
+// A pipeline of more than maxSharedInFlight commands would delay the other clients of a shared upstream,
+// and in parts it would take many round trips. So it moves to a spare. It never waits for one: while there
+// is none, it continues in parts, and a spare is dialed in the background.
+
+// deepPipelineMemory is for how many of a client's next pipelines a deep one is remembered. A pipeline that
+// arrives in several packets cannot move before its first part is answered.
+const deepPipelineMemory = 16
+
+// inFlightLimit returns how many commands the session may have in flight. A deep pipeline stays within
+// limits.replay_bytes, so that its reads can be resent. That cannot apply to a slow client, which may read
+// only after it has sent everything.
+func (l *loop) inFlightLimit(s *session) int {
+	const maxInput = 2 * sharedReadSize // one read, and the incomplete command before it
+	if s.upstream.isShared() || s.pin.forDepth && s.pending != nil && len(s.pending.Bytes())+maxInput > l.proxy.replayBytes && !l.isSlowClient(s) {
+		return maxSharedInFlight
+	}
+	return maxInFlight
+}
+
+// onDeepPipeline is called for a command beyond maxSharedInFlight on a shared upstream. It reports whether
+// the session can continue at once.
+func (l *loop) onDeepPipeline(s *session) bool {
+	s.membership.expectDeep = deepPipelineMemory
+	switch {
+	case !l.hasSpareFor(s):
+		l.dialSpare(s)
+	case s.canMovePending():
+		return l.pinForDepth(s)
+	default:
+		s.in.stalled = true // attachFor moves it after the replies
+	}
+	return false
+}
+
+// hasSpareFor reports whether there is a spare for the session, or its shared upstream can become one.
+func (l *loop) hasSpareFor(s *session) bool {
+	if u := s.upstream; u.isShared() && len(u.shared.members) == 1 && u.shared.replyOrder.empty() && u.isReusable() && !u.tainted {
+		return true
+	}
+	return s.backend.spares.find(sessionKey(s), sharedLabel) != nil
+}
+
+// pinForDepth moves a session, with its unsent commands, to a spare if there is one. It reports whether it
+// did.
+func (l *loop) pinForDepth(s *session) bool {
+	if s.phase != phaseAttached && s.phase != phaseIdle || !l.mayAttach(s) || !l.hasSpareFor(s) {
+		return false
+	}
+	l.leaveSharedUpstream(s)
+	if !l.takeSpare(s, sessionKey(s)) {
+		l.requestUpstream(s)
+		return false
+	}
+	s.setPin(command.PinLarge)
+	s.pin.forDepth = true
+	return true
+}
+
+// spareDialTimeout is how long after a dial for a spare the next one may begin, unless that one succeeds.
+const spareDialTimeout = time.Second
+
+// dialSpare dials a spare with the session's key.
+func (l *loop) dialSpare(s *session) {
+	backend := s.backend
+	if l.now < backend.nextSpareDialAt || !s.upstream.usable() || !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) {
+		return
+	}
+	backend.nextSpareDialAt = l.now.Add(spareDialTimeout)
+	req := dialRequest{role: roleSpare, key: sessionKey(s), backend: backend, view: backend.view, ctx: backend.ctx}
+	req.spec = s.listener.connectSpec(connect.Shared, req.key.proto == 3, s.state.ForSharedConn(req.key.db, true))
+	l.enqueueDial(req)
+}
+
+// onSpareDialed handles the result of dialSpare. No client depends on it, so an error is only counted.
+func (l *loop) onSpareDialed(req dialRequest, c *connect.Conn, err error) {
+	if err != nil {
+		req.backend.counters.add(statAttachFailed, 1)
+	}
+	if err != nil || c.LoginRequired || req.view != req.backend.view {
+		return
+	}
+	if u := l.addMasterUpstream(req, c); u != nil {
+		u.key, req.backend.nextSpareDialAt = req.key, 0
+		l.putSpare(u)
+	}
+}
