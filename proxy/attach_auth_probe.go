@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/resp"
 )
 
 // Redis decides at connect time whether a client may send commands without a login. Existing
 // upstreams cannot answer that question, because requirepass may have been set after they
 // connected. New clients therefore wait until an auth probe has checked the node again. One probe
-// covers all clients of a round. Nothing is read from them until it completes, so that Redis'
+// covers all clients of a round. Only a login is accepted from them until it completes, so that Redis'
 // limits for unauthenticated clients apply from the first byte.
 
 // accessState records whether the node accepts a client that has not logged in.
@@ -53,6 +54,23 @@ func (s *session) isAnonymous() bool {
 // login.
 func (s *session) needsAuthProbe() bool {
 	return s.auth.access == accessUnknown && s.listener.shared && s.isAnonymous()
+}
+
+// mayLogInBeforeProbe reports whether the session waits for an auth probe that its first command could
+// make unnecessary.
+func (s *session) mayLogInBeforeProbe() bool {
+	return s.phase == phaseWaiting && s.needsAuthProbe() && s.listener.cfg.Password == "" && s.usesSharedPool() && s.backend.view.Serving() && len(s.in.buf) == 0
+}
+
+// logsInBeforeProbe reports whether that command is in the backlog. It is sent at once if a spare has the
+// same login; see pin.
+func (s *session) logsInBeforeProbe() bool {
+	if s.in.backlog.len() == 0 || !s.mayLogInBeforeProbe() {
+		return false
+	}
+	input := s.in.backlog.chunks[0]
+	n, name := resp.WholeRequest(input[:min(len(input), command.MaxLabelSize)])
+	return n > 0 && s.keyAfterCommand(command.KindOf(name), input[:n]).isClientLogin
 }
 
 // ensureAuthProbed returns true if the session needs no auth probe, or a recent result applies to
@@ -123,8 +141,9 @@ func (l *loop) completeAuthProbe(u *upstream, loginRequired bool) {
 	probe.covered = nil
 	for _, s := range covered {
 		if s.wait.pool == &probe.sharedPool && s.phase != phaseClosed {
-			s.wait.pool = nil
-			l.resumeAfterAuthProbe(s, probe.loginRequired)
+			if s.wait.pool = nil; s.isAnonymous() {
+				l.resumeAfterAuthProbe(s, probe.loginRequired)
+			}
 		}
 	}
 	l.sendAuthProbe(backend) // for sessions that connected in the meantime

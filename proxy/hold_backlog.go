@@ -83,10 +83,12 @@ func (s *session) cannotBeServed() bool {
 }
 
 // fillBacklog reads one buffer into the backlog of a client that cannot be served now, or that waits for a
-// slow node or behind a blocking command. Above hold.max_bytes it reads nothing, and the next tick frees space.
+// slow node, for an auth probe or behind a blocking command. Above hold.max_bytes it reads nothing, and the
+// next tick frees space.
 func (l *loop) fillBacklog(s *session) {
 	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval                            // unread input would have no deadline
 	waits := (isSlow || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
+	waits = waits || s.in.backlog == nil && s.mayLogInBeforeProbe()
 	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !waits && !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.leavesInputToSuccessor(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return

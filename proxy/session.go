@@ -290,7 +290,11 @@ func (l *loop) closeIfFlushed(s *session) {
 
 // ensurePending returns the session's pending queue, which the caller must not leave empty.
 func (l *loop) ensurePending(s *session) *inflight.Queue {
-	if s.pending == nil {
+	switch {
+	case s.pending != nil:
+	case s.pin.forDepth:
+		s.pending = largeQueues.Get().(*inflight.Queue)
+	default:
 		s.pending = popOrNew(&l.buffers.pending)
 	}
 	return s.pending
@@ -298,9 +302,15 @@ func (l *loop) ensurePending(s *session) *inflight.Queue {
 
 // releasePending returns the session's pending queue to the buffer pool.
 func (l *loop) releasePending(s *session) {
-	if s.pending != nil {
-		l.buffers.putPending(s.pending)
-		s.pending = nil
-		s.dropScriptCopies()
+	switch p := s.pending; {
+	case p == nil:
+		return
+	case s.pin.forDepth:
+		p.Reset()
+		largeQueues.Put(p)
+	default:
+		l.buffers.putPending(p)
 	}
+	s.pending = nil
+	s.dropScriptCopies()
 }

@@ -1,10 +1,12 @@
 package proxy
 
 import (
+	"sync"
 	"time"
 
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/connect"
+	"holdfast/proxy/internal/inflight"
 )
 
 // A pipeline of more than maxSharedInFlight commands would delay the other clients of a shared upstream,
@@ -15,15 +17,24 @@ import (
 // arrives in several packets cannot move before its first part is answered.
 const deepPipelineMemory = 16
 
-// inFlightLimit returns how many commands the session may have in flight. A deep pipeline stays within
-// limits.replay_bytes, so that its reads can be resent. That cannot apply to a slow client, which may read
-// only after it has sent everything.
+// largeQueues recycles the queues of deep pipelines. Unlike bufferPool, it lets the garbage collector free
+// those that are not needed.
+var largeQueues = sync.Pool{New: func() any { return new(inflight.Queue) }}
+
+// inFlightLimit returns how many commands the session may have in flight.
 func (l *loop) inFlightLimit(s *session) int {
-	const maxInput = 2 * sharedReadSize // one read, and the incomplete command before it
-	if s.upstream.isShared() || s.pin.forDepth && s.pending != nil && len(s.pending.Bytes())+maxInput > l.proxy.replayBytes && !l.isSlowClient(s) {
+	if s.upstream.isShared() || s.pin.forDepth && s.pending != nil && !l.mayDeepen(s) {
 		return maxSharedInFlight
 	}
 	return maxInFlight
+}
+
+// mayDeepen reports whether a deep pipeline may get more input. It stays within limits.replay_bytes, so
+// that its reads can be resent, and all of them together take a small part of hold.max_bytes. But a slow
+// client may read only after it has sent everything.
+func (l *loop) mayDeepen(s *session) bool {
+	const maxInput = 2 * sharedReadSize // one read, and the incomplete command before it
+	return len(s.pending.Bytes())+maxInput <= l.proxy.replayBytes && l.retainedBytes <= l.proxy.maxRetainedBytes()/8 || l.isSlowClient(s)
 }
 
 // onDeepPipeline is called for a command beyond maxSharedInFlight on a shared upstream. It reports whether

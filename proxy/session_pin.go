@@ -130,7 +130,7 @@ func (l *loop) pin(s *session, reason command.Pin, target poolKey) bool {
 		s.upstream.helloPending = true
 		return true
 	}
-	if l.takeSpare(s, k) {
+	if !s.needsAuthProbe() && l.takeSpare(s, k) { // the spare may be older than the node's password
 		return true
 	}
 	l.requestUpstream(s)

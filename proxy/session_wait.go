@@ -101,7 +101,7 @@ func (l *loop) needsUpstream(s *session) bool {
 	case s.phase == phaseIdle && (s.listener.shared || s.in.peerClosed) && s.backend.view.Serving():
 		return s.needsAuthProbe() || s.in.partial == partialDeferred // otherwise the next command decides which upstream it needs, if any
 	}
-	return !s.nextIsOutageHandshake() && !l.canServeWithoutMaster(s)
+	return !s.nextIsOutageHandshake() && !s.logsInBeforeProbe() && !l.canServeWithoutMaster(s)
 }
 
 // isWindowFull reports whether a session with pending commands must get replies before it sends

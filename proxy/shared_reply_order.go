@@ -49,6 +49,22 @@ func (o *replyOrder) pop() (isExec bool) {
 	return isExec
 }
 
+// numNext returns how many of the next replies are known to belong to s.
+func (o *replyOrder) numNext(s *session) int {
+	if o.next() != s {
+		return 0
+	}
+	return o.runs.items()[0].count
+}
+
+// popPlain records that n of the replies of numNext have arrived, none of them to an EXEC.
+func (o *replyOrder) popPlain(n int) {
+	if n > 0 {
+		o.runs.items()[0].count -= n - 1
+		o.pop()
+	}
+}
+
 // discardSession is the placeholder owner of replies that no session is waiting for.
 var discardSession = &session{phase: phaseClosed}
 

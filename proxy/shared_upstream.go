@@ -3,10 +3,8 @@ package proxy
 import (
 	"slices"
 
-	"holdfast/config"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/tlsio"
-	"holdfast/resp"
 )
 
 // sharedState is the additional state of an upstream that many sessions share. Each session keeps
@@ -45,7 +43,8 @@ func (w writerEntry) valid(u *upstream) bool {
 const (
 	// maxSharedInFlight is how many commands one client may have in flight on a shared upstream.
 	// Redis replies in order and writes 64 KiB per iteration of its event loop
-	// (NET_MAX_WRITES_PER_EVENT), so one client's replies can delay all clients behind it.
+	// (NET_MAX_WRITES_PER_EVENT), so one client's replies can delay all clients behind it. See
+	// session_deep_pipeline.go for longer pipelines.
 	maxSharedInFlight = 256
 	// sharedReadSize is the maximum size of one read from a client on a shared upstream. It also
 	// limits the input buffered while the client is at maxSharedInFlight. It is large enough for a
@@ -236,8 +235,10 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 	isExec := sh.replyOrder.pop()
 	mayBeOrderCheck := sh.orderCheckOwner != nil && typ != '$' && typ != '+' && typ != ':'
 	switch {
-	case in.fastPath && typ != '-' && !mayBeOrderCheck && l.popPlain(s):
-		in.numFast += 1 + l.completeRun(sh, s, in)
+	case in.fastPath && typ != '-' && !mayBeOrderCheck && l.popPlain(s, in.reply()):
+		more := l.completeRun(s, in, sh.replyOrder.numNext(s))
+		sh.replyOrder.popPlain(more)
+		in.numFast += 1 + more
 	case s.upstream != u: // the session has left
 		u.streamMode = streamNone
 		in.take()
@@ -256,28 +257,6 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 		return false
 	}
 	return true
-}
-
-// popPlain completes the current command if its reply can take the fast path.
-func (l *loop) popPlain(s *session) bool {
-	if s.backend.master.users != nil && !s.pending.Empty() {
-		l.recordReply(s, nil)
-	}
-	return s.pending.PopPlain()
-}
-
-// completeRun is a shortcut for the further replies of a pipeline that is on the fast path. It
-// returns how many it has completed.
-func (l *loop) completeRun(sh *sharedState, s *session, in *replyBuffer) (count int) {
-	for sh.replyOrder.next() == s {
-		n := resp.WholeReply(in.data[in.end:])
-		if n == 0 || !l.popPlain(s) {
-			break
-		}
-		sh.replyOrder.pop()
-		in.end, count = in.end+n, count+1
-	}
-	return count
 }
 
 // countFastPath counts the commands whose replies took the fast path.
@@ -314,13 +293,6 @@ func (l *loop) streamSharedReply(u *upstream, in *replyBuffer) {
 		l.streamSessionReply(u, in.reply())
 		l.pinIfSlow(u, s)
 	}
-}
-
-// canUseFastPath reports whether replies to plain commands can be passed straight to s. Only a
-// reply that takes the slow path can change the result.
-func (u *upstream) canUseFastPath(s *session) bool {
-	return s.upstream == u && u.streamMode == streamNone && !u.staleMaster && s.out.replyMode == replyModeOn &&
-		s.listener.cfg.Acknowledge == config.AckMaster && !s.listener.guardsWrites && s.pending != nil && !s.pending.HasRetries() && !s.state.InMulti()
 }
 
 // onSharedLost recovers the pending commands of all members. expected is set if the upstream was

@@ -114,11 +114,11 @@ func (l *loop) readQueued() {
 type replyBuffer struct {
 	data               []byte
 	unsent, start, end int
+	fastPath           bool // the result of canUseFastPath for the owner of the earlier replies
 
 	// On a shared upstream:
-	to       *session // the owner of the earlier replies
-	fastPath bool     // the result of canUseFastPath for it
-	numFast  int      // how many of them took the fast path and are not counted yet
+	to      *session // the owner of the earlier replies
+	numFast int      // how many of them took the fast path and are not counted yet
 }
 
 func (in *replyBuffer) reply() []byte { return in.data[in.start:in.end] }
@@ -177,7 +177,7 @@ func (l *loop) handleReply(u *upstream, in *replyBuffer) bool {
 	case roleShared:
 		return l.handleSharedReply(u, in)
 	case roleExclusive:
-		return l.handleSessionReply(u, in)
+		return l.handleExclusiveReply(u, in)
 	case roleReplica:
 		return l.handleReplicaReply(u.replica, in)
 	case roleControl:
@@ -199,6 +199,20 @@ func (l *loop) sendEarlier(u *upstream, in *replyBuffer) {
 	case roleReplica:
 		l.sendToBatch(u.replica.current(), in.takeEarlier())
 	}
+}
+
+// handleExclusiveReply is handleReply for an exclusive upstream. The first reply of a buffer never takes
+// the fast path.
+func (l *loop) handleExclusiveReply(u *upstream, in *replyBuffer) bool {
+	s := u.session
+	if typ := u.scanner.Type(); in.fastPath && typ != '-' && typ != '>' && l.popPlain(s, in.reply()) {
+		s.wait.retry.failures = 0
+		u.backend.countAnswered(s, 1+l.completeRun(s, in, maxInFlight))
+		return true
+	}
+	attached := l.handleSessionReply(u, in)
+	in.fastPath = in.end < len(in.data) && u.canUseFastPath(s) && u.abandonedReplies == 0 && s.state.Plain() && !s.state.Transient() && s.auth.access != accessNeedsLogin
+	return attached
 }
 
 // handleSessionReply processes the current reply, which belongs to u.session, and sends it

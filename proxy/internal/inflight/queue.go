@@ -269,7 +269,7 @@ func (q *Queue) PopPlain() bool {
 	if q.head == len(q.entries) {
 		return false
 	}
-	if e := &q.entries[q.head]; e.Kind != command.Plain || e.Inspect || e.Observe || q.headOff+int(e.size) > q.sentOff || q.head+1 < len(q.entries) && q.entries[q.head+1].Kind == command.LocalReply {
+	if e := &q.entries[q.head]; e.Kind != command.Plain || e.Inspect || e.Observe || e.Flags != 0 || e.HasArg() || q.headOff+int(e.size) > q.sentOff || q.head+1 < len(q.entries) && q.entries[q.head+1].Kind == command.LocalReply {
 		return false
 	}
 	q.Pop()
