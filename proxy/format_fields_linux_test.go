@@ -70,7 +70,7 @@ func droppedFields(s *session) []any {
 		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.retry.until, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
 		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued,
 		// The receiver notices a deep pipeline again.
-		&s.pin.forDepth, &s.membership.expectDeep,
+		&s.pin.forDepth, &s.membership.expectDeep, &s.editExtras().deepBytes,
 		// Only set while a reply is handled, or while the session closes.
 		&s.out.needsAck, &s.out.replyEffect, &s.out.replyTo, &s.closure.reason,
 		// Drain and handover state of the old process.

@@ -61,6 +61,7 @@ type loop struct {
 	heldBytes     int // bytes buffered for waiting sessions; limited by hold.max_bytes
 	tlsBuf        tlsio.Buffer
 	retainedBytes int // bytes of incomplete commands and of connection state
+	deepBytes     int // bytes of deep pipelines in flight; see mayDeepen
 	outputBytes   int // bytes of replies buffered for clients
 	logLimit      loglimit.Limit
 	numSessions   int

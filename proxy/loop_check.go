@@ -58,13 +58,14 @@ func (l *loop) checkBackend(backend *backend) error {
 
 // checkLoopCounters compares the loop's totals with the sums over its descriptors.
 func (l *loop) checkLoopCounters() error {
-	var sessions, held, output, retained, upstreams, shared int
+	var sessions, held, output, retained, deep, upstreams, shared int
 	for fd := range l.slots {
 		if s := l.slots[fd].session; s != nil {
 			sessions++
 			held += s.wait.heldBytes + s.in.backlog.len()
 			output += s.out.size()
 			retained += s.in.retainedBytes
+			deep += s.extras().deepBytes
 		} else if u := l.slots[fd].upstream; u != nil {
 			upstreams++
 			shared += oneIf(u.isShared())
@@ -81,6 +82,8 @@ func (l *loop) checkLoopCounters() error {
 		return counterError("output bytes", l.outputBytes, output)
 	case l.retainedBytes != retained:
 		return counterError("retained bytes", l.retainedBytes, retained)
+	case l.deepBytes != deep:
+		return counterError("bytes of deep pipelines", l.deepBytes, deep)
 	case !l.fitsProcessTotal(upstreams, l.proxy.upstreams.Load()):
 		return counterError("upstreams", int(l.proxy.upstreams.Load()), upstreams)
 	case !l.fitsProcessTotal(shared, l.proxy.sharedUpstreams.Load()):

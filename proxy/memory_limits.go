@@ -15,9 +15,6 @@ func (l *loop) updateRetainedBytes(s *session) {
 		return
 	}
 	n := cap(s.in.buf) + s.state.Size()
-	if s.pin.forDepth && s.pending != nil && !l.isSlowClient(s) {
-		n += len(s.pending.Bytes()) // see mayDeepen
-	}
 	l.retainedBytes += n - s.in.retainedBytes
 	s.in.retainedBytes = n
 }

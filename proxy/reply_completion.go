@@ -88,6 +88,7 @@ func (l *loop) afterReplies(u *upstream) {
 	}
 	u.stateVersion = s.state.Version()
 	l.updateRetainedBytes(s)
+	l.updateDeepBytes(s)
 	if !l.sendSyntheticReplies(s) || s.upstream != u {
 		return
 	}

@@ -140,6 +140,7 @@ func (l *loop) forward(s *session) {
 		s.chooseTimedCommand()
 		if s.pending.Len() > maxSharedInFlight {
 			s.membership.expectDeep = deepPipelineMemory
+			l.updateDeepBytes(s)
 		}
 	}
 	l.flush(s)

@@ -117,6 +117,7 @@ type extraState struct {
 	gap          *subscriptionGap // set while a subscriber has no upstream
 
 	holdClock *holdClock // nil unless an unanswered command has been held
+	deepBytes int        // its share of loop.deepBytes
 
 	scripts     *scriptCopies    // the scripts of pending commands whose bytes are not retained, or nil
 	lastEntries *lastEntryLookup // the ids for the $ of an XREAD in flight, until they are applied; or nil
@@ -313,4 +314,5 @@ func (l *loop) releasePending(s *session) {
 	}
 	s.pending = nil
 	s.dropScriptCopies()
+	l.updateDeepBytes(s)
 }

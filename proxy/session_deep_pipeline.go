@@ -30,11 +30,33 @@ func (l *loop) inFlightLimit(s *session) int {
 }
 
 // mayDeepen reports whether a deep pipeline may get more input. It stays within limits.replay_bytes, so
-// that its reads can be resent, and all of them together take a small part of hold.max_bytes. But a slow
-// client may read only after it has sent everything.
+// that its reads can be resent, and all of them together within an eighth of hold.max_bytes.
 func (l *loop) mayDeepen(s *session) bool {
 	const maxInput = 2 * sharedReadSize // one read, and the incomplete command before it
-	return len(s.pending.Bytes())+maxInput <= l.proxy.replayBytes && l.retainedBytes <= l.proxy.maxRetainedBytes()/8 || l.isSlowClient(s)
+	return len(s.pending.Bytes())+maxInput <= l.proxy.replayBytes && l.deepBytes <= l.proxy.maxHeldBytes/8
+}
+
+// updateDeepBytes recomputes the session's share of loop.deepBytes.
+func (l *loop) updateDeepBytes(s *session) {
+	n := 0
+	if s.pin.forDepth && s.pending != nil {
+		n = len(s.pending.Bytes())
+	}
+	if n > 0 || s.extra != nil {
+		extra := s.editExtras()
+		l.deepBytes += n - extra.deepBytes
+		extra.deepBytes = n
+	}
+}
+
+// liftDepthLimit is called when an exclusive upstream is throttled. Its client may read only after it has
+// sent everything, so its input must not wait for replies.
+func (l *loop) liftDepthLimit(s *session) {
+	if s.pin.forDepth {
+		s.pin.forDepth = false
+		l.updateDeepBytes(s)
+		l.wake(s)
+	}
 }
 
 // onDeepPipeline is called for a command beyond maxSharedInFlight on a shared upstream. It reports whether

@@ -134,7 +134,7 @@ func (l *loop) read(s *session) {
 		s.in.buf, s.in.scanned = l.buffers.put(s.in.buf), 0
 		l.processInput(s, buf, scanned)
 	}
-	if s.in.buf != nil || s.in.retainedBytes > 0 || s.pin.forDepth {
+	if s.in.buf != nil || s.in.retainedBytes > 0 {
 		l.updateRetainedBytes(s)
 	}
 }

@@ -35,7 +35,9 @@ func (l *loop) readUpstream(u *upstream) {
 	for l.ownsUpstream(u) && u.state < upstreamClosedByNode {
 		u.throttled = l.shouldThrottle(u)
 		if u.throttled {
-			u.backlogged, u.catchingUp = true, true
+			if u.backlogged, u.catchingUp = true, true; u.isExclusive() {
+				l.liftDepthLimit(u.session)
+			}
 			return
 		}
 		start := copy(l.buf, u.in)
