@@ -181,3 +181,40 @@ func TestViewChangeWhileAuthProbeIsQueued(t *testing.T) {
 	})
 	c.expect(ok)
 }
+
+// A login is sent without waiting for the probe. One that fails gives its client nothing.
+func TestLoginDoesNotWaitForAuthProbe(t *testing.T) {
+	disableStallRerouting(t)
+	env, a := newEnvAfterAuthProbe(t)
+	a.Handle("AUTH", redistest.OK)
+	first := env.dial()
+	first.doExpect(ok, "AUTH", "app", "word")
+	eventually(t, "the login's connection to be a spare", func() bool { return env.numPinned() == 0 })
+	env.addSpares(env.group.Tracker("mymaster").View())
+	gate := env.gateCommand(a, "RESET", redistest.Raw("+RESET\r\n"))
+
+	c := env.dial()
+	c.send(encodePipeline("AUTH app word", "GET k"))
+	c.expect(ok, bulk("v"))
+
+	const wrong = "WRONGPASS invalid username-password pair or user is disabled."
+	a.Handle("AUTH", redistest.Error(wrong))
+	gets := a.CountCommands("GET")
+	changed, unknown := env.dial(), env.dial()
+	changed.send(encodePipeline("AUTH app word", "GET k"))
+	unknown.send(encodePipeline("AUTH other word", "GET k"))
+	changed.expect("-" + wrong + "\r\n")
+	eventually(t, "both clients to wait for the probe", func() bool {
+		waiting := 0
+		env.proxy.forEachSession(func(_ *loop, s *session) {
+			waiting += oneIf(s.needsAuthProbe() && s.phase == phaseWaiting && s.in.hasUnparsed())
+		})
+		return waiting == 2
+	})
+	if a.CountCommands("GET") != gets {
+		t.Error("a command was sent after a failed login, before the probe was answered")
+	}
+	gate.open()
+	changed.expect(bulk("v"))
+	unknown.expect("-"+wrong+"\r\n", bulk("v"))
+}

@@ -5,6 +5,8 @@ import (
 	"io"
 	"strings"
 	"testing"
+
+	"holdfast/resp"
 )
 
 // BenchmarkRound measures the round trip of one client's batch through a loop and a real server.
@@ -14,10 +16,20 @@ func BenchmarkRound(b *testing.B) {
 	env := newTestEnv(b, node.Addr)
 	c := env.dial()
 	c.doExpect(ok, "SET", "key", strings.Repeat("v", 64))
-	for _, batch := range []int{1, 16, 100} {
-		b.Run(fmt.Sprint("commands=", batch), func(b *testing.B) {
-			request := []byte(strings.Repeat(encodeCommand("GET key"), batch))
-			reply := make([]byte, batch*len(bulk(strings.Repeat("v", 64))))
+	sha, _ := resp.String([]byte(c.do("SCRIPT", "LOAD", "return 1")))
+	get, value := encodeCommand("GET key"), bulk(strings.Repeat("v", 64))
+	for _, load := range []struct {
+		name           string
+		batch          int
+		request, reply string
+	}{
+		{"get", 1, get, value}, {"get", 16, get, value}, {"get", 100, get, value}, {"get", 5000, get, value},
+		{"get and script", 1, get + encodeCommand("EVALSHA "+string(sha)+" 0"), value + integer(1)},
+		{"transaction", 1, encodePipeline("MULTI", "GET key", "EXEC"), ok + queued + "*1\r\n" + value},
+	} {
+		batch := load.batch
+		b.Run(fmt.Sprint(load.name, "/batch=", batch), func(b *testing.B) {
+			request, reply := []byte(strings.Repeat(load.request, batch)), make([]byte, batch*len(load.reply))
 			b.ReportAllocs()
 			for b.Loop() {
 				if _, err := c.nc.Write(request); err != nil {

@@ -268,13 +268,16 @@ func TestClientsAreSpreadEvenlyOverLoops(t *testing.T) {
 }
 
 // On a shared upstream, other clients wait behind a client's commands, so at most maxSharedInFlight
-// of them are in flight. The rest is sent later.
+// of them are in flight. Without another connection, the rest is sent later.
 func TestSharedInFlightLimitPerClient(t *testing.T) {
 	skipUnlessShared(t)
+	disableStallRerouting(t)
 	env, a, _ := newTwoNodeEnv(t)
 	gate := env.gateCommand(a, "GET", redistest.Raw(bulk("v")))
 	c, other := env.dial(), env.dial()
-	other.doExpect(pong, "PING")
+	pingTwice(c, other)
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
+	a.RefuseConns()
 	const numCommands = 3000
 	c.send(strings.Repeat(encodeCommand("GET k"), numCommands))
 	eventually(t, "the in-flight limit to be reached", func() bool { return env.counters().InFlight >= maxSharedInFlight })

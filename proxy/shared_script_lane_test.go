@@ -15,32 +15,61 @@ import (
 var endlessScript = string(command.Encode("EVAL", "while true do end", "0"))
 
 // On direct connections, other clients get -BUSY during a long script and can kill it. The same
-// must be true through holdfast, for any command and however soon it follows the script.
+// must be true through holdfast, however soon a command follows the script. Only a script that was
+// sent behind it may wait for it.
 func TestEndlessScriptDoesNotStallOtherClients(t *testing.T) {
 	node := startRedis(t, "--busy-reply-threshold", "50")
 	env := newTestEnv(t, node.Addr)
 	env.dial().doExpect(bulk("f"), "FUNCTION", "LOAD", "#!lua name=f\nredis.register_function('f', function() return 1 end)")
-	for _, request := range []string{"PING", "SET k v", "EVAL return_1 0", "EVALSHA 0 0", "EVAL_RO return_1 0", "FCALL f 0", "FCALL_RO f 0", "fcall f 0"} {
-		scriptClient, others := env.dial(), []*client(nil)
-		for range 5 {
-			c := env.dial()
+	for _, request := range [][]string{{"PING"}, {"SET k v"}, {"MULTI", "SET k v", "EXEC"}} {
+		scriptClient, behind, others, later := env.dial(), env.dial(), env.dialMany(5), env.dial()
+		for _, c := range append(others, later, behind, scriptClient) {
+			c.doExpect(integer(1), "EVAL", "return 1", "0")
+		}
+		for _, c := range others[1:] {
 			c.doExpect("$-1\r\n", "GET", "nothing")
-			others = append(others, c)
 		}
-		scriptClient.doExpect(integer(1), "EVAL", "return 1", "0")
 		scriptClient.send(endlessScript)
+		behind.sendCommand("EVAL", "return 2", "0")
 		for _, c := range others {
-			c.send(encodeCommand(request))
+			c.send(encodePipeline(request...))
 		}
 		for _, c := range others {
-			for !strings.HasPrefix(c.read(), "-BUSY ") { // the command ran before the script started
-				c.send(encodeCommand(request))
+			for !strings.Contains(c.readLast(len(request)), "BUSY ") { // it ran before the script started
+				c.send(encodePipeline(request...))
 			}
+		}
+		env.awaitStalledScripts()
+		for _, script := range []string{"EVAL return_1 0", "EVALSHA 0 0", "EVAL_RO return_1 0", "FCALL f 0", "FCALL_RO f 0", "fcall f 0"} {
+			later.send(encodeCommand(script))
+			later.expectPrefix("-BUSY ")
 		}
 		others[0].doExpect(ok, "SCRIPT", "KILL")
 		scriptClient.expectPrefix("-ERR ")
 		scriptClient.doExpect(pong, "PING")
+		if got := behind.read(); got != integer(2) && !strings.HasPrefix(got, "-BUSY ") {
+			t.Errorf("the script behind the endless one = %q, want its result or -BUSY", got)
+		}
 	}
+}
+
+// readLast reads n replies and returns the last.
+func (c *client) readLast(n int) (reply string) {
+	for range n {
+		reply = c.read()
+	}
+	return reply
+}
+
+// awaitStalledScripts waits until no script is sent behind those in flight.
+func (env *testEnv) awaitStalledScripts() {
+	eventually(env.t, "the scripts in flight to stall", func() bool {
+		stalled := true
+		env.proxy.forEachSession(func(l *loop, s *session) {
+			stalled = stalled && (s.pending == nil || !s.upstream.isShared() || s.upstream.isStalled(l.now))
+		})
+		return stalled
+	})
 }
 
 // While a script runs, SELECT fails on a new upstream. Clients that need one must get -BUSY, and
@@ -71,10 +100,11 @@ func TestBusyErrorReachesClientsWaitingForUpstream(t *testing.T) {
 	others[0].doExpect("$-1\r\n", "GET", "k")
 }
 
-// Scripts take turns on a few upstreams, however many clients run them, and pin no client. Each
+// Scripts share an upstream, however many clients run them, and pin no client. Each
 // client's commands run in order.
 func TestScriptsShareFewUpstreams(t *testing.T) {
 	skipUnlessShared(t)
+	disableStallRerouting(t)
 	node := startRedis(t)
 	env := newTestEnv(t, node.Addr)
 	incr := string(command.Encode("EVAL", "return redis.call('incr', KEYS[1])", "1", "n"))
@@ -93,11 +123,14 @@ func TestScriptsShareFewUpstreams(t *testing.T) {
 	if st := env.counters(); st.UpstreamsOpened > 4 || len(env.pinCounts()) > 0 {
 		t.Errorf("opened %d upstreams, want at most 4; pins = %v, want none", st.UpstreamsOpened, env.pinCounts())
 	}
-	eventually(t, "the script upstreams to be released", func() bool { return env.proxy.Stats().Shared <= 1 })
+	for _, c := range all {
+		c.doExpect(pong, "PING")
+	}
+	eventually(t, "the script upstream to be released", func() bool { return env.proxy.Stats().Shared == 1 })
 }
 
-// A client leaves the script lane with its last reply. If it has held input, it must keep waiting.
-// Otherwise nothing stops its wait timer, and a much later command expires at once.
+// A client that has held input must keep waiting after its last reply. Otherwise nothing stops its
+// wait timer, and a much later command expires at once.
 func TestHeldInputKeepsWaitingAfterScriptReply(t *testing.T) {
 	skipUnlessShared(t)
 	disableStallRerouting(t)
