@@ -64,9 +64,9 @@ func (acks *ackTracker) barrier() []byte {
 
 func (acks *ackTracker) onConnected(l *loop) { l.sendAckRequest(acks) }
 
-func (acks *ackTracker) handleReply(l *loop, in *replyBuffer) bool {
-	done, err := acks.result.add(in.reply())
-	if err == nil && (!acks.requestInFlight() || done && in.end < len(in.data)) {
+func (acks *ackTracker) handleReply(l *loop, reply []byte, isLast bool) bool {
+	done, err := acks.result.add(reply)
+	if err == nil && (!acks.requestInFlight() || done && !isLast) {
 		err = errControlReply
 	}
 	switch {

@@ -31,8 +31,9 @@ type controlConn struct {
 // controlOwner makes the requests of a controlConn, and interprets the replies.
 type controlOwner interface {
 	onConnected(l *loop)
-	// handleReply is like loop.handleReply.
-	handleReply(l *loop, in *replyBuffer) bool
+	// handleReply is like loop.handleReply. isLast is set if no more data has arrived. A pointer to the
+	// replyBuffer would move it to the heap, for every read from a node.
+	handleReply(l *loop, reply []byte, isLast bool) bool
 	// onError handles a failed dial, a lost connection or a timeout. It must close the connection.
 	onError(l *loop, err error)
 }

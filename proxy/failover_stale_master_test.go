@@ -156,8 +156,9 @@ func TestReplyStartedBeforeMasterWasStaleCompletes(t *testing.T) {
 	execFirstPart, execRest := replyInTwoParts(a, "EXEC", array(value, value))
 	c, tx := env.dial(), env.dial()
 	c.send(encodePipeline("LPOP list", "PING"))
-	tx.send(encodePipeline("MULTI", "LPUSH list x", "EXEC", "PING"))
-	tx.expect(ok, queued)
+	tx.doExpect(ok, "MULTI") // for a connection of its own
+	tx.send(encodePipeline("LPUSH list x", "EXEC", "PING"))
+	tx.expect(queued)
 	close(popFirstPart)
 	close(execFirstPart)
 	for _, c := range []*client{c, tx} {

@@ -96,14 +96,14 @@ func (l *loop) sendOffsetQueries() {
 // onConnected leaves the query to sendOffsetQueries, so that it covers the whole round.
 func (q *offsetQuery) onConnected(*loop) {}
 
-func (q *offsetQuery) handleReply(l *loop, in *replyBuffer) bool {
+func (q *offsetQuery) handleReply(l *loop, reply []byte, isLast bool) bool {
 	backend := q.backend
-	info, ok := replication.ParseInfo(in.reply())
+	info, ok := replication.ParseInfo(reply)
 	switch {
-	case q.epoch == 0 || in.end < len(in.data):
+	case q.epoch == 0 || !isLast:
 		q.onError(l, errors.New(reasonStrayReply))
-	case !ok && isOffsetDenied(in.reply()):
-		l.onOffsetRefused(backend, firstLine(in.reply()))
+	case !ok && isOffsetDenied(reply):
+		l.onOffsetRefused(backend, firstLine(reply))
 	case !ok || !info.IsMaster:
 		q.onError(l, errors.New("the node is busy or not a master"))
 	case backend.freshView() != backend.view: // another loop may already have written to a new master

@@ -164,9 +164,9 @@ func TestClientWithEndlessDeepPipelineIsHandedOver(t *testing.T) {
 func TestPipelineWithScriptsAndTransactionsIsSentAtOnce(t *testing.T) {
 	disableStallRerouting(t)
 	env, a, _ := newTransactionalEnv(t)
-	a.Handle("EVALSHA", redistest.OK)
+	a.Handle("EVAL", redistest.OK)
 	c := env.dial()
-	request := encodePipeline("ECHO first", "EVALSHA 0 0", "MULTI", "SET k v", "EXEC", "GET k")
+	request := encodePipeline("ECHO first", "EVAL x 0", "MULTI", "SET k v", "EXEC", "GET k")
 	expectReplies := func() { c.expect(bulk("first"), ok, ok, queued, "*1\r\n"+ok, "$-1\r\n") }
 	for _, other := range env.dialMany(2) {
 		pingTwice(other)

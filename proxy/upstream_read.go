@@ -183,7 +183,7 @@ func (l *loop) handleReply(u *upstream, in *replyBuffer) bool {
 	case roleReplica:
 		return l.handleReplicaReply(u.replica, in)
 	case roleControl:
-		return u.control.owner.handleReply(l, in)
+		return u.control.owner.handleReply(l, in.reply(), in.end == len(in.data))
 	case roleAuthProbe:
 		return l.handleAuthProbeReply(u, in)
 	}

@@ -113,10 +113,11 @@ func (q *Queue) PushReply(r Reply, id command.ID) {
 
 // All yields the entries with their bytes, which are empty if they were not retained. q may be nil.
 func (q *Queue) All() iter.Seq2[*Entry, []byte] {
-	if q == nil {
-		return q.between(0, 0, 0)
+	var first, off, end int
+	if q != nil {
+		first, off, end = q.head, q.headOff, len(q.entries)
 	}
-	return q.between(q.head, q.headOff, len(q.entries))
+	return q.between(first, off, end) // a single call is inlined, so that the loop allocates nothing
 }
 
 // between yields entries[first:end]. off is the offset of the first in the log.
