@@ -43,7 +43,7 @@ func (l *loop) handleReplication(s *session, frame []byte) bool {
 	if rdbOnly {
 		s.editExtras().backup = &rdb.Transfer{}
 	}
-	s.recordRouted(&r)
+	s.recordRouted(&r, 1)
 	return true
 }
 

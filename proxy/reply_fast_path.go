@@ -25,6 +25,11 @@ func (l *loop) popPlain(s *session, reply []byte) bool {
 // completeRun is a shortcut for up to limit further replies of a pipeline that is on the fast path. It
 // returns how many it has completed.
 func (l *loop) completeRun(s *session, in *replyBuffer, limit int) (count int) {
+	if s.backend.master.users == nil { // no reply has to be recorded
+		count, size := s.pending.PopPlainRun(in.data[in.end:], limit)
+		in.end += size
+		return count
+	}
 	for count < limit {
 		n := resp.WholeReply(in.data[in.end:])
 		if n == 0 || !l.popPlain(s, in.data[in.end:in.end+n]) {

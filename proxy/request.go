@@ -96,21 +96,20 @@ func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 		s.pending == nil && (!u.isShared() || s.backend.writesPaused || s.membership.lane != laneDefault || s.membership.expectDeep > 0 || u.shouldAvoid(l.now)) {
 		return 0
 	}
-	var r *command.Route
-	var lastName []byte
 	count, limit, defersWrites := 0, l.inFlightLimit(s), l.defersWrites(s)
-	for size < len(buf) && (s.pending == nil || s.pending.Len() < limit) {
-		n, name := resp.WholeRequest(buf[size:])
-		if len(name) == 0 || string(name) != string(lastName) {
-			r, lastName = table.FastPathRoute(name), name
-		}
+	for n, name := resp.WholeRequest(buf); n > 0 && (s.pending == nil || s.pending.Len() < limit); {
+		r := table.FastPathRoute(name)
 		if r == nil || defersWrites && mayWrite(r) || (r.Worded || s.listener.guardsWrites) && l.admit(s, s.listener.needsOf(r)) != admitNow {
 			break
 		}
-		l.ensurePending(s).PushPlain(n, r.ID)
-		s.backend.commands.of(r.ID).calls++
-		s.recordRouted(r)
-		size, count = size+n, count+1
+		p, run := l.ensurePending(s), 0 // commands with the same name
+		for first := name; string(name) == string(first) && p.Len() < limit; n, name = resp.WholeRequest(buf[size:]) {
+			p.PushPlain(n, r.ID)
+			size, run = size+n, run+1
+		}
+		s.backend.commands.of(r.ID).calls += uint64(run)
+		s.recordRouted(r, run)
+		count += run
 	}
 	if count > 0 {
 		s.pending.AppendBytes(buf[:size])
@@ -119,12 +118,12 @@ func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 	return size
 }
 
-// recordRouted records a command that was queued for the session's upstream.
-func (s *session) recordRouted(r *command.Route) {
+// recordRouted records n commands that were queued for the session's upstream.
+func (s *session) recordRouted(r *command.Route, n int) {
 	if r.Writes && s.lastSend.writeUpstream != s.upstream {
 		s.lastSend.recordWrite(s.upstream)
 	}
-	s.traffic.countCommand(r)
+	s.traffic.countCommands(r, uint64(n))
 }
 
 // forward flushes the accepted commands.
@@ -236,7 +235,7 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 		s.pending.Last().WriteClass = s.backend.master.server.Table().ClassifyWrite(partial)
 		s.pending.Last().Observe = command.Is(resp.Name(partial), "function")
 		s.in.recordIfBlocking(&r, s.stats.commands)
-		s.recordRouted(&r)
+		s.recordRouted(&r, 1)
 		if r.Lasts {
 			s.pending.Last().SetPin(r.Pin)
 		}
@@ -305,7 +304,7 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 	case !l.handleSpecial(s, k, frame):
 		return false
 	}
-	s.recordRouted(&r)
+	s.recordRouted(&r, 1)
 	if r.Lasts {
 		s.pending.Last().SetPin(r.Pin)
 	}

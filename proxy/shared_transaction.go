@@ -24,9 +24,11 @@ func (l *loop) findTransaction(s *session, buf []byte) (size int, whole command.
 	table, needs := s.backend.master.server.Table(), replicaNeeds(0)
 	for range maxSharedInFlight {
 		if n := matchBareCommand(buf[size:], "exec"); n > 0 {
-			if whole.Kind = command.Multi; l.admit(s, needs) != admitNow {
+			// A WAIT would need a second round trip, and the right to send cmdWaitBarrier.
+			if l.admit(s, needs) != admitNow || size+n < len(buf) && command.KindOf(resp.Name(buf[size+n:])) == command.Wait {
 				break
 			}
+			whole.Kind = command.Multi
 			return size + n, whole
 		}
 		n, name := resp.WholeRequest(buf[size:])
@@ -76,7 +78,7 @@ func (l *loop) acceptTransaction(s *session, cmds []byte, whole *command.Route) 
 		s.in.command = r.ID
 		l.enqueue(s, r.Kind, cmds[:n])
 		s.pending.Last().Observe = r.Kind == command.Plain && m.needsObserving(&r, cmds[:n])
-		s.recordRouted(&r)
+		s.recordRouted(&r, 1)
 		cmds = cmds[n:]
 	}
 	l.refreshServerInfo(s)

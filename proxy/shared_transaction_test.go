@@ -49,6 +49,7 @@ func TestOtherTransactionsPinTheirClient(t *testing.T) {
 		{"MULTI", "NOSUCHCOMMAND", "EXEC"},
 		{"MULTI", "GET k", "DISCARD"},
 		{"MULTI", "GET k", "EXEC now", "DISCARD"},
+		{"MULTI", "SET k v", "EXEC", "WAIT 0 0"},
 		{"MULTI", "GET k"},
 	} {
 		c := env.dial()

@@ -24,15 +24,15 @@ type trafficCounters struct {
 	published atomic.Pointer[Traffic]
 }
 
-// countCommand counts an accepted command by category.
-func (t *Traffic) countCommand(r *command.Route) {
+// countCommands counts n accepted commands by category.
+func (t *Traffic) countCommands(r *command.Route, n uint64) {
 	switch {
 	case r.Blocks && r.Pin == command.PinBlocking:
-		t.Blocking++
+		t.Blocking += n
 	case r.Writes:
-		t.Writes++
+		t.Writes += n
 	case r.Reads:
-		t.Reads++
+		t.Reads += n
 	}
 }
 

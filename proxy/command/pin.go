@@ -18,7 +18,7 @@ const (
 	PinModule    Pin = 9  // a module command, whose effect on the connection is unknown
 	PinUnknown   Pin = 10 // a command that is missing from the server's COMMAND reply
 	PinInline    Pin = 11 // an inline command
-	PinLarge     Pin = 12 // a command or replies large enough to delay other clients
+	PinLarge     Pin = 12 // a command, replies or a pipeline large enough to delay other clients
 	PinRetry     Pin = 13 // the shared connection broke while a command was unanswered
 	PinCount     Pin = 14
 )

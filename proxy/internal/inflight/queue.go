@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"holdfast/proxy/command"
+	"holdfast/resp"
 )
 
 // Queue contains a client's accepted, unanswered commands: their entries in order, and
@@ -95,7 +96,7 @@ func (q *Queue) HasUnsentClientCommand() bool {
 // Push appends an entry and its bytes. cmd is nil for a synthetic reply.
 func (q *Queue) Push(e Entry, cmd []byte) {
 	e.size = uint32(len(cmd))
-	q.appendEntry(e)
+	*q.appendEntry() = e
 	q.AppendBytes(cmd)
 }
 
@@ -148,16 +149,21 @@ func (q *Queue) Reset() { *q = Queue{log: q.log[:0], entries: q.entries[:0]} }
 
 // PushPlain and AppendBytes together do what Push does, for a run of plain commands: first each
 // entry, then all their bytes at once.
-func (q *Queue) PushPlain(size int, id command.ID) { q.appendEntry(Entry{size: uint32(size), ID: id}) }
+func (q *Queue) PushPlain(size int, id command.ID) {
+	e := q.appendEntry()
+	e.size, e.ID = uint32(size), id
+}
 
-func (q *Queue) appendEntry(e Entry) {
+// appendEntry appends a zero Entry.
+func (q *Queue) appendEntry() *Entry {
 	if len(q.entries) == cap(q.entries) {
 		q.compactEntries()
 	}
 	if q.current == len(q.entries) {
 		q.currentOff = len(q.log)
 	}
-	q.entries = append(q.entries, e)
+	q.entries = append(q.entries, Entry{})
+	return q.Last()
 }
 
 // AppendBytes appends bytes to the log. A tunnel has only bytes, and no entries.
@@ -237,9 +243,11 @@ func (q *Queue) FirstClientCommand() []byte {
 
 // Pop removes the first entry, which is complete. No entry may be marked for retry (current must
 // equal head).
-func (q *Queue) Pop() {
-	q.headOff += int(q.entries[q.head].size)
-	q.head++
+func (q *Queue) Pop() { q.popUntil(q.head+1, q.headOff+int(q.entries[q.head].size)) }
+
+// popUntil removes the entries before entries[head], which begins at headOff.
+func (q *Queue) popUntil(head, headOff int) {
+	q.head, q.headOff = head, headOff
 	q.confirmationsLeft = 0
 	q.current, q.currentOff = q.head, q.headOff
 	q.sentOff = max(q.sentOff, q.headOff)
@@ -267,14 +275,38 @@ func (q *Queue) NumClientCommands() (n int) {
 // PopPlain is Pop for the usual case: the first command is plain and fully sent, its reply needs no
 // inspection, and no synthetic reply follows. Otherwise it returns false and does nothing.
 func (q *Queue) PopPlain() bool {
-	if q.head == len(q.entries) {
+	plain := q.isPlain(q.head, q.headOff)
+	if plain {
+		q.Pop()
+	}
+	return plain
+}
+
+// PopPlainRun is PopPlain for each of the replies at the start of data that resp.WholeReply finds, up to
+// limit. It returns their number and size.
+func (q *Queue) PopPlainRun(data []byte, limit int) (count, size int) {
+	off := q.headOff
+	for ; count < limit && q.isPlain(q.head+count, off); count++ {
+		n := resp.WholeReply(data[size:])
+		if n == 0 {
+			break
+		}
+		size, off = size+n, off+int(q.entries[q.head+count].size)
+	}
+	if count > 0 {
+		q.popUntil(q.head+count, off)
+	}
+	return count, size
+}
+
+// isPlain reports whether PopPlain applies to entries[i], which begins at off.
+func (q *Queue) isPlain(i, off int) bool {
+	if i == len(q.entries) {
 		return false
 	}
-	if e := &q.entries[q.head]; e.Kind != command.Plain || e.Inspect || e.Observe || e.Flags != 0 || e.HasArg() || q.headOff+int(e.size) > q.sentOff || q.head+1 < len(q.entries) && q.entries[q.head+1].Kind == command.LocalReply {
-		return false
-	}
-	q.Pop()
-	return true
+	e := &q.entries[i]
+	return e.Kind == command.Plain && e.Flags == 0 && e.arg == 0 && !e.Inspect && !e.Observe && off+int(e.size) <= q.sentOff &&
+		(i+1 == len(q.entries) || q.entries[i+1].Kind != command.LocalReply)
 }
 
 // Confirm counts a confirmation for the current command, a subscribe or unsubscribe that gets total
