@@ -16,8 +16,11 @@ const slotReservationTime = time.Second
 // onNodeFull handles connect.ErrNodeFull. A session that needs an exclusive upstream retries later. For a
 // shared upstream, a slot is freed.
 func (l *loop) onNodeFull(req dialRequest) {
-	if req.session != nil {
-		req.session.wait.retry.delay(l.now, maxBackoff)
+	if s := req.session; s != nil {
+		if s.pin.forDepth && !s.pending.Contains(command.Exec) {
+			s.tryUnpin()
+		}
+		s.wait.retry.delay(l.now, maxBackoff)
 		return
 	}
 	backend := req.backend

@@ -48,12 +48,8 @@ func (s *session) cannotHandOver() bool {
 	if s.listener.tunnel || !s.state.Known() || s.extras().handoverRefused || s.extras().backup != nil || s.in.abort.multi == multiWithCommands {
 		return true
 	}
-	return s.upstream.staysInProcess() && !s.pin.forDepth // that pin ends once the client is quiesced
-}
-
-// staysInProcess reports whether u, which may be nil, is exclusive and cannot be handed over.
-func (u *upstream) staysInProcess() bool {
-	return u.isExclusive() && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable)
+	u := s.upstream
+	return u.isExclusive() && (u.tls != nil || u.revokedLogin != nil || u.irreplaceable) && !s.isInDeepPipeline()
 }
 
 // maxHandoverBacklog is the largest backlog that is handed over with its session. A session with a
@@ -78,7 +74,7 @@ func (s *session) isQuiescent() bool {
 		return s.pending == nil || len(s.pending.Unsent()) == len(s.pending.Bytes())
 	case s.upstream.isShared():
 		return s.pending == nil
-	case s.pin.forDepth: // it is about to share an upstream again
+	case s.isInDeepPipeline():
 		return false
 	}
 	return s.upstream.isQuiescent() && !s.state.ExecInProgress()

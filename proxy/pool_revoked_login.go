@@ -70,7 +70,28 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 			return true
 		}
 	}
+	l.reclaimForLease(s, revoked)
 	return revoked.leased > 0
+}
+
+// reclaimForLease counts the upstreams of deep pipelines with the session's login as leased. Their clients
+// send nothing more until they have returned them.
+func (l *loop) reclaimForLease(s *session, revoked *revokedLogin) {
+	if s.backend.counters.pinned[command.PinLarge].Load() == 0 {
+		return
+	}
+	for other := range l.sessionsOf(s.backend) {
+		if u := other.upstream; other.pin.forDepth && u != nil && u.revokedLogin == nil && s.mayLease(sessionKey(other)) {
+			u.revokedLogin, u.irreplaceable = revoked, true
+			revoked.leased++
+			l.wake(other)
+		}
+	}
+}
+
+// hasRevokedLogin reports whether the node has refused the session's login under this View.
+func (s *session) hasRevokedLogin() bool {
+	return len(s.backend.revokedLogins) > 0 && s.backend.revokedLogins[sessionKey(s).loginKey()] != nil
 }
 
 // mayLease reports whether a connection with this key can serve the session. Commands that are

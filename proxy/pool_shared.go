@@ -112,7 +112,7 @@ func (pool *sharedPool) addWaiter(s *session) {
 	pool.waiters = append(pool.waiters, s)
 }
 
-// laneKeepTime is how long an upstream stays in its pool after its last session has changed lanes. That
+// laneKeepTime is how long an upstream stays in its pool after its last session has left the lane. That
 // session is likely to come back, and would then have to set up the pool again.
 const laneKeepTime = 100 * time.Millisecond
 
@@ -133,12 +133,17 @@ func (l *loop) switchLane(s *session, target lane) bool {
 		s.in.stalled = true
 		return false
 	}
+	l.leaveLane(s)
+	s.membership.lane = target
+	return true
+}
+
+// leaveLane detaches a session from its shared upstream, if it has one.
+func (l *loop) leaveLane(s *session) {
 	if sh := s.sharedState(); sh != nil {
 		sh.keepUntil = l.now.Add(laneKeepTime)
 		l.detach(s)
 	}
-	s.membership.lane = target
-	return true
 }
 
 // canMovePending reports whether the session can take its pending commands from a shared upstream to

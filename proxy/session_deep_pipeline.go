@@ -21,9 +21,19 @@ const deepPipelineMemory = 16
 // those that are not needed.
 var largeQueues = sync.Pool{New: func() any { return new(inflight.Queue) }}
 
+// isInDeepPipeline reports whether the session has an exclusive upstream only until its pending commands are
+// answered.
+func (s *session) isInDeepPipeline() bool { return s.pin.forDepth && s.pending != nil }
+
 // inFlightLimit returns how many commands the session may have in flight.
 func (l *loop) inFlightLimit(s *session) int {
-	if s.upstream.isShared() || s.pin.forDepth && s.pending != nil && !l.mayDeepen(s) {
+	switch u := s.upstream; {
+	case u.isShared():
+		return maxSharedInFlight
+	case !s.isInDeepPipeline():
+	case u != nil && u.revokedLogin != nil: // see reclaimForLease
+		return 0
+	case !l.mayDeepen(s):
 		return maxSharedInFlight
 	}
 	return maxInFlight
@@ -39,7 +49,7 @@ func (l *loop) mayDeepen(s *session) bool {
 // updateDeepBytes recomputes the session's share of loop.deepBytes.
 func (l *loop) updateDeepBytes(s *session) {
 	n := 0
-	if s.pin.forDepth && s.pending != nil {
+	if s.isInDeepPipeline() {
 		n = len(s.pending.Bytes())
 	}
 	if n > 0 || s.extra != nil {
@@ -76,15 +86,27 @@ func (l *loop) onDeepPipeline(s *session) bool {
 
 // hasSpareFor reports whether there is a spare for the session, or its shared upstream can become one.
 func (l *loop) hasSpareFor(s *session) bool {
+	if s.hasRevokedLogin() { // its connections cannot be replaced, so they must stay shared
+		return false
+	}
 	if u := s.upstream; u.isShared() && len(u.shared.members) == 1 && u.shared.replyOrder.empty() && u.isReusable() && !u.tainted {
 		return true
 	}
 	return s.backend.spares.find(sessionKey(s), sharedLabel) != nil
 }
 
-// pinForDepth moves a session, with its unsent commands, to a spare if there is one. It reports whether it
-// did.
+// pinForDepth pins a session for a deep pipeline if there is a spare, and reports whether it did.
 func (l *loop) pinForDepth(s *session) bool {
+	if l.moveToSpare(s) {
+		s.setPin(command.PinLarge)
+		s.pin.forDepth = true
+	}
+	return s.pin.forDepth
+}
+
+// moveToSpare moves a session, with its unsent commands, to a spare if there is one. It reports whether it
+// did, and the caller must then set the pin.
+func (l *loop) moveToSpare(s *session) bool {
 	if s.phase != phaseAttached && s.phase != phaseIdle || !l.mayAttach(s) || !l.hasSpareFor(s) {
 		return false
 	}
@@ -93,18 +115,22 @@ func (l *loop) pinForDepth(s *session) bool {
 		l.requestUpstream(s)
 		return false
 	}
-	s.setPin(command.PinLarge)
-	s.pin.forDepth = true
 	return true
 }
 
-// spareDialTimeout is how long after a dial for a spare the next one may begin, unless that one succeeds.
-const spareDialTimeout = time.Second
+const (
+	// spareDialTimeout is how long after a dial for a spare the next one may begin, unless that one succeeds.
+	spareDialTimeout = time.Second
+	// maxDeepUpstreams is the number of large pins at which a loop dials no more spares. They are not worth
+	// filling the node's maxclients.
+	maxDeepUpstreams = 16
+)
 
 // dialSpare dials a spare with the session's key.
 func (l *loop) dialSpare(s *session) {
 	backend := s.backend
-	if l.now < backend.nextSpareDialAt || !s.upstream.usable() || !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) {
+	if l.now < backend.nextSpareDialAt || !s.upstream.usable() || !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) ||
+		backend.counters.pinned[command.PinLarge].Load() >= maxDeepUpstreams || s.hasRevokedLogin() {
 		return
 	}
 	backend.nextSpareDialAt = l.now.Add(spareDialTimeout)
@@ -117,6 +143,7 @@ func (l *loop) dialSpare(s *session) {
 func (l *loop) onSpareDialed(req dialRequest, c *connect.Conn, err error) {
 	if err != nil {
 		req.backend.counters.add(statAttachFailed, 1)
+		req.backend.nextSpareDialAt = l.now.Add(spareIdleTimeout)
 	}
 	if err != nil || c.LoginRequired || req.view != req.backend.view {
 		return

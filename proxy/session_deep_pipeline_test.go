@@ -120,6 +120,62 @@ func TestDeepPipelineStaysWithinItsLimits(t *testing.T) {
 	}
 }
 
+// The pipeline has taken the only connection with a login that the node no longer accepts.
+func TestDeepPipelineReturnsIrreplaceableUpstream(t *testing.T) {
+	skipUnlessShared(t)
+	node := startRedis(t)
+	env, admin := newTestEnv(t, node.Addr), dialTo(t, node.Addr)
+	admin.doExpect(ok, strings.Fields("ACL SETUSER u on >pw ~* +@all")...)
+	c, other := env.dial(), env.dial()
+	other.doExpect(ok, "AUTH", "u", "pw")
+	c.doExpect(ok, "AUTH", "u", "pw")
+	pingTwice(c)
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
+	admin.doExpect(ok, strings.Fields("ACL SETUSER u resetpass >other")...)
+	admin.doExpect(ok, "CLIENT", "PAUSE", "600000", "WRITE")
+	const depth = 400
+	request := strings.Repeat(encodeCommand("SET k v"), depth)
+	c.send(request)
+	env.awaitNumSent(depth)
+	other.sendCommand("GET", "nothing")
+	eventually(t, "the login to be refused", func() bool { return env.counters().AttachFailed > 0 })
+	c.send(request)
+	admin.doExpect(ok, "CLIENT", "UNPAUSE")
+	other.expect("$-1\r\n")
+	c.expectRepeated(2*depth, ok)
+}
+
+func TestDeepPipelinesOpenFewConnections(t *testing.T) {
+	skipUnlessShared(t)
+	disableStallRerouting(t)
+	env, a, _ := newTwoNodeEnv(t)
+	a.Handle("ECHO", redistest.Hang)
+	pingTwice(env.dial())
+	sendDeepPipeline := func(c *client) {
+		const depth = 300
+		c.send(strings.Repeat(encodeCommand("GET k"), depth))
+		c.expectRepeated(depth, "$-1\r\n")
+	}
+	clients := env.dialMany(maxDeepUpstreams + 1)
+	pingTwice(clients...)
+	for i, c := range clients[1:] {
+		sendDeepPipeline(c)
+		eventually(t, "a spare", func() bool { return env.numSpares() > 0 })
+		c.sendCommand("ECHO", "keeps its connection")
+		env.awaitNumSent(i + 1)
+	}
+	env.runOnLoop(env.proxy.loops[0], func(l *loop) { l.pruneSpares(l.backends[0], true) })
+	opened := env.counters().UpstreamsOpened
+	for range 10 {
+		sendDeepPipeline(clients[0])
+	}
+	if pinned, more := env.numPinned(), env.counters().UpstreamsOpened-opened; pinned != maxDeepUpstreams || more != 0 {
+		t.Errorf("%d clients are pinned and %d more upstreams were opened, want %d and 0", pinned, more, maxDeepUpstreams)
+	}
+	a.Handle("ECHO", redistest.OK)
+	a.CloseConns()
+}
+
 // With TLS, an exclusive upstream cannot be handed over.
 func TestClientWithEndlessDeepPipelineIsHandedOver(t *testing.T) {
 	skipUnlessShared(t)

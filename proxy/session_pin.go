@@ -44,7 +44,7 @@ func (l *loop) ensureUpstream(s *session, r command.Route, frame []byte) bool {
 		}
 		switch reason := s.pinReason(r); {
 		case reason == command.PinNone:
-		case s.pin.forDepth:
+		case s.pin.forDepth, reason == command.PinMulti && s.usesSharedPool() && s.pending != nil && s.canMovePending() && l.moveToSpare(s):
 			s.setPin(reason)
 		case s.pin.reason == command.PinNone && !l.pin(s, reason, s.keyAfterCommand(r.Kind, frame)):
 			return false

@@ -123,10 +123,28 @@ func TestScriptsShareFewUpstreams(t *testing.T) {
 	if st := env.counters(); st.UpstreamsOpened > 4 || len(env.pinCounts()) > 0 {
 		t.Errorf("opened %d upstreams, want at most 4; pins = %v, want none", st.UpstreamsOpened, env.pinCounts())
 	}
-	for _, c := range all {
-		c.doExpect(pong, "PING")
-	}
-	eventually(t, "the script upstream to be released", func() bool { return env.proxy.Stats().Shared == 1 })
+	eventually(t, "the script upstream to be released", func() bool { return env.proxy.Stats().Shared <= 1 && env.numSpares() > 0 })
+}
+
+func TestReadOnlyScriptLeavesPausedScript(t *testing.T) {
+	node := startRedis(t)
+	env, admin := newTestEnv(t, node.Addr), dialTo(t, node.Addr)
+	writer, reader := env.dial(), env.dial()
+	pingTwice(writer, reader)
+	writer.doExpect(integer(0), "EVAL", "return 0", "0")
+	admin.doExpect(ok, "CLIENT", "PAUSE", "600000", "WRITE")
+	writer.sendCommand("EVAL", "return 1", "0")
+	env.awaitSent(1)
+	reader.sendCommand("EVAL_RO", "return 2", "0")
+	other, answered := env.dial(), env.counters().Answered
+	eventually(t, "the read-only script to be answered", func() bool {
+		other.doExpect(pong, "PING") // shows that no script keeps the node busy
+		answered++
+		return env.counters().Answered > answered
+	})
+	reader.expect(integer(2))
+	admin.doExpect(ok, "CLIENT", "UNPAUSE")
+	writer.expect(integer(1))
 }
 
 // A client that has held input must keep waiting after its last reply. Otherwise nothing stops its

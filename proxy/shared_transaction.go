@@ -14,6 +14,11 @@ import (
 //   - if the client leaves after its MULTI was written and before its EXEC (detachShared), or
 //   - if the node answers the EXEC without ending the transaction (onTransactionLeftOpen).
 
+// maxSharedTransaction is the number of commands up to which a transaction is shared. The reply to EXEC
+// has all their results, and must be buffered if its client is slow. A longer transaction is a batch by
+// itself, and gains little.
+const maxSharedTransaction = 16
+
 // findTransaction returns the size of the transaction at the start of buf, or 0 if there is none that
 // can share an upstream now. whole has the properties of its commands that decide where and when it is
 // sent.
@@ -22,7 +27,7 @@ func (l *loop) findTransaction(s *session, buf []byte) (size int, whole command.
 		return 0, whole
 	}
 	table, needs := s.backend.master.server.Table(), replicaNeeds(0)
-	for range maxSharedInFlight {
+	for range maxSharedTransaction + 1 {
 		if n := matchBareCommand(buf[size:], "exec"); n > 0 {
 			// A WAIT would need a second round trip, and the right to send cmdWaitBarrier.
 			if l.admit(s, needs) != admitNow || size+n < len(buf) && command.KindOf(resp.Name(buf[size+n:])) == command.Wait {

@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -50,6 +51,7 @@ func TestOtherTransactionsPinTheirClient(t *testing.T) {
 		{"MULTI", "GET k", "DISCARD"},
 		{"MULTI", "GET k", "EXEC now", "DISCARD"},
 		{"MULTI", "SET k v", "EXEC", "WAIT 0 0"},
+		slices.Concat([]string{"ECHO first", "MULTI"}, slices.Repeat([]string{"GET k"}, maxSharedTransaction+1), []string{"EXEC"}),
 		{"MULTI", "GET k"},
 	} {
 		c := env.dial()

@@ -220,7 +220,7 @@ func (q *Queue) CanReroute(t *command.Table) bool {
 			if e.Kind == command.Multi || e.Kind == command.Exec { // the commands between them decide
 				continue
 			}
-			if !e.Kind.Resendable(cmd) && (e.Kind != command.Plain || e.Flags != 0 || route.Pauses || route.Kills) {
+			if !e.Kind.Resendable(cmd) && (e.Kind != command.Plain && !route.Turns || e.Flags != 0 || route.Pauses || route.Kills) {
 				return false
 			}
 		default:
