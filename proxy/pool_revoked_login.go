@@ -70,18 +70,18 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 			return true
 		}
 	}
-	l.reclaimForLease(s, revoked)
+	if revoked.leased == 0 {
+		l.reclaimForLease(s, revoked)
+	}
 	return revoked.leased > 0
 }
 
-// reclaimForLease counts the upstreams of deep pipelines with the session's login as leased. Their clients
-// send nothing more until they have returned them.
+// reclaimForLease counts as leased the connections with the session's login that other clients have only for
+// a pipeline or a transaction. A deep pipeline pauses until it has returned its connection.
 func (l *loop) reclaimForLease(s *session, revoked *revokedLogin) {
-	if s.backend.counters.pinned[command.PinLarge].Load() == 0 {
-		return
-	}
 	for other := range l.sessionsOf(s.backend) {
-		if u := other.upstream; other.pin.forDepth && u != nil && u.revokedLogin == nil && s.mayLease(sessionKey(other)) {
+		isBrief := other.pin.reason == command.PinLarge || other.pin.reason == command.PinMulti
+		if u := other.upstream; isBrief && u.isExclusive() && u.revokedLogin == nil && !u.tainted && s.mayLease(sessionKey(other)) {
 			u.revokedLogin, u.irreplaceable = revoked, true
 			revoked.leased++
 			l.wake(other)
