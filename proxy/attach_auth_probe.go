@@ -59,16 +59,16 @@ func (s *session) needsAuthProbe() bool {
 // mayLogInBeforeProbe reports whether the session waits for an auth probe that its first command could
 // make unnecessary.
 func (s *session) mayLogInBeforeProbe() bool {
-	return s.phase == phaseWaiting && s.needsAuthProbe() && s.listener.cfg.Password == "" && s.usesSharedPool() && s.backend.view.Serving() && len(s.in.buf) == 0
+	return s.phase == phaseWaiting && s.needsAuthProbe() && s.listener.cfg.Password == "" && s.usesSharedPool() && s.backend.view.Serving()
 }
 
-// logsInBeforeProbe reports whether that command is in the backlog. It is sent at once if a spare has the
-// same login; see pin.
+// logsInBeforeProbe reports whether that command has been read. It is sent at once if a spare has the same
+// login; see pin.
 func (s *session) logsInBeforeProbe() bool {
-	if s.in.backlog.len() == 0 || !s.mayLogInBeforeProbe() {
+	if !s.mayLogInBeforeProbe() {
 		return false
 	}
-	input := s.in.backlog.chunks[0]
+	input := s.in.head()
 	n, name := resp.WholeRequest(input[:min(len(input), command.MaxLabelSize)])
 	return n > 0 && s.keyAfterCommand(command.KindOf(name), input[:n]).isClientLogin
 }

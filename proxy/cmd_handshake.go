@@ -58,12 +58,7 @@ func isInvalidName(name []byte) bool {
 }
 
 // nextIsOutageHandshake reports whether the client's next command can be answered without a master.
-func (s *session) nextIsOutageHandshake() bool {
-	if len(s.in.buf) == 0 && s.in.backlog.len() > 0 {
-		return s.beginsWithOutageHandshake(s.in.backlog.chunks[0])
-	}
-	return s.beginsWithOutageHandshake(s.in.buf)
-}
+func (s *session) nextIsOutageHandshake() bool { return s.beginsWithOutageHandshake(s.in.head()) }
 
 func (s *session) beginsWithOutageHandshake(input []byte) bool {
 	if s.in.partial != partialBuffered || s.outageGreeting() == nil {

@@ -50,6 +50,14 @@ func (in *clientInput) unparsedChunks() [][]byte {
 	return append([][]byte{in.buf}, in.backlog.chunks...)
 }
 
+// head returns the start of the input that was read from the client but not yet accepted.
+func (in *clientInput) head() []byte {
+	if len(in.buf) == 0 && in.backlog.len() > 0 {
+		return in.backlog.chunks[0]
+	}
+	return in.buf
+}
+
 // hasUnsentInput reports whether any input from the client has not been sent to a node.
 func (s *session) hasUnsentInput() bool {
 	return s.in.hasUnparsed() || s.in.backlog.len() > 0 || s.pending.HasUnsentClientCommand()
@@ -88,7 +96,7 @@ func (s *session) cannotBeServed() bool {
 func (l *loop) fillBacklog(s *session) {
 	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval                            // unread input would have no deadline
 	waits := (isSlow || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
-	waits = waits || s.in.backlog == nil && s.mayLogInBeforeProbe()
+	waits = waits || len(s.in.head()) == 0 && s.mayLogInBeforeProbe()
 	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !waits && !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.leavesInputToSuccessor(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return

@@ -30,8 +30,10 @@ func (env *testEnv) awaitNumSent(n int) {
 	})
 }
 
-// sendInBackground sends more than the sockets may take. The test must read all the replies.
-func (c *client) sendInBackground(request string) { go io.WriteString(c.nc, request) }
+// sendAtOnce makes a request arrive in one read, also if TLS splits it. It must fit into the socket.
+func (env *testEnv) sendAtOnce(c *client, request string) {
+	env.runOnLoop(env.proxy.loops[0], func(*loop) { io.WriteString(c.nc, request) })
+}
 
 func (c *client) expectRepeated(n int, reply string) {
 	for range n {
@@ -59,6 +61,7 @@ func TestDeepPipelineIsSentAtOnceAndDelaysNoOtherClient(t *testing.T) {
 		c.expectRepeated(depth, "$-1\r\n")
 		return env.pinCounts()["large"] > 0
 	})
+	eventually(t, "the connection to be a spare again", func() bool { return env.numPinned() == 0 })
 	gate := env.gateCommand(a, "GET", redistest.Raw(bulk("v")))
 	c.send(request[:100]) // it is known to be deep before that shows
 	c.send(request[100:])
@@ -81,8 +84,8 @@ func TestOnlyClientNeedsNoDialForDeepPipeline(t *testing.T) {
 	c := env.dial()
 	pingTwice(c)
 	opened, gate := env.counters().UpstreamsOpened, env.gateCommand(a, "GET", redistest.Raw(bulk("v")))
-	const depth = 600 // within one TLS record
-	c.send(strings.Repeat(encodeCommand("GET k"), depth))
+	const depth = 600
+	env.sendAtOnce(c, strings.Repeat(encodeCommand("GET k"), depth))
 	env.awaitNumSent(depth)
 	gate.open()
 	c.expectRepeated(depth, bulk("v"))
@@ -106,7 +109,8 @@ func TestDeepPipelineStaysWithinItsLimits(t *testing.T) {
 			a.Handle("GET", redistest.Hang)
 			b.Handle("GET", redistest.Raw(bulk("v")))
 			const depth = 50_000
-			c.sendInBackground(strings.Repeat(encodeCommand("GET k"), depth))
+			env.sendAtOnce(c, strings.Repeat(encodeCommand("GET k"), 600))
+			go io.WriteString(c.nc, strings.Repeat(encodeCommand("GET k"), depth-600))
 			eventually(t, "the limit to be reached", func() (full bool) {
 				env.proxy.forEachSession(func(l *loop, s *session) { full = s.pin.forDepth && s.pending != nil && !l.mayDeepen(s) })
 				return full
@@ -135,7 +139,7 @@ func TestDeepPipelineReturnsIrreplaceableUpstream(t *testing.T) {
 	admin.doExpect(ok, "CLIENT", "PAUSE", "600000", "WRITE")
 	const depth = 400
 	request := strings.Repeat(encodeCommand("SET k v"), depth)
-	c.send(request)
+	env.sendAtOnce(c, request)
 	env.awaitNumSent(depth)
 	other.sendCommand("GET", "nothing")
 	eventually(t, "the login to be refused", func() bool { return env.counters().AttachFailed > 0 })
@@ -153,7 +157,7 @@ func TestDeepPipelinesOpenFewConnections(t *testing.T) {
 	pingTwice(env.dial())
 	sendDeepPipeline := func(c *client) {
 		const depth = 300
-		c.send(strings.Repeat(encodeCommand("GET k"), depth))
+		env.sendAtOnce(c, strings.Repeat(encodeCommand("GET k"), depth))
 		c.expectRepeated(depth, "$-1\r\n")
 	}
 	clients := env.dialMany(maxDeepUpstreams + 1)

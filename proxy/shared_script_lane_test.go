@@ -135,8 +135,8 @@ func TestReadOnlyScriptLeavesPausedScript(t *testing.T) {
 	admin.doExpect(ok, "CLIENT", "PAUSE", "600000", "WRITE")
 	writer.sendCommand("EVAL", "return 1", "0")
 	env.awaitSent(1)
-	reader.sendCommand("EVAL_RO", "return 2", "0")
 	other, answered := env.dial(), env.counters().Answered
+	reader.sendCommand("EVAL_RO", "return 2", "0")
 	eventually(t, "the read-only script to be answered", func() bool {
 		other.doExpect(pong, "PING") // shows that no script keeps the node busy
 		answered++
