@@ -94,9 +94,9 @@ func (s *session) cannotBeServed() bool {
 // slow node, for an auth probe or behind a blocking command. Above hold.max_bytes it reads nothing, and the
 // next tick frees space.
 func (l *loop) fillBacklog(s *session) {
-	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval                            // unread input would have no deadline
-	waits := (isSlow || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
-	waits = waits || len(s.in.head()) == 0 && s.mayLogInBeforeProbe()
+	isSlow := s.isHolding() && l.now.Sub(s.wait.since) >= tickInterval // unread input would have no deadline
+	mayLogIn := len(s.in.head()) == 0 && s.mayLogInBeforeProbe()
+	waits := (isSlow || mayLogIn || s.in.stalled && s.mayBeBlocked()) && l.heldBytes < l.proxy.maxHeldBytes/2 // the rest is for failovers
 	if !s.in.mayHaveMore || s.in.socketDrained || s.phase == phaseClosed || !waits && !s.cannotBeServed() ||
 		s.has(outClosing|outAbort|outAtReplica) || s.leavesInputToSuccessor(l.now) || l.heldBytes > l.proxy.maxHeldBytes {
 		return

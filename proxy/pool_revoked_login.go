@@ -80,7 +80,8 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 // a pipeline or a transaction. A deep pipeline pauses until it has returned its connection.
 func (l *loop) reclaimForLease(s *session, revoked *revokedLogin) {
 	for other := range l.sessionsOf(s.backend) {
-		isBrief := other.pin.reason == command.PinLarge || other.pin.reason == command.PinMulti
+		isBrief := (other.pin.reason == command.PinLarge || other.pin.reason == command.PinMulti) &&
+			!other.pin.isNeeded() && !other.state.ReceivesPushes() && !other.mayBeBlocked()
 		if u := other.upstream; isBrief && u.isExclusive() && u.revokedLogin == nil && !u.tainted && s.mayLease(sessionKey(other)) {
 			u.revokedLogin, u.irreplaceable = revoked, true
 			revoked.leased++

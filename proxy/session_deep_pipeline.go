@@ -74,6 +74,7 @@ func (l *loop) liftDepthLimit(s *session) {
 func (l *loop) onDeepPipeline(s *session) bool {
 	s.membership.expectDeep = deepPipelineMemory
 	switch {
+	case !s.mayTakeSpare():
 	case !l.hasSpareFor(s):
 		l.dialSpare(s)
 	case s.canMovePending():
@@ -86,13 +87,19 @@ func (l *loop) onDeepPipeline(s *session) bool {
 
 // hasSpareFor reports whether there is a spare for the session, or its shared upstream can become one.
 func (l *loop) hasSpareFor(s *session) bool {
-	if s.hasRevokedLogin() { // its connections cannot be replaced, so they must stay shared
-		return false
-	}
-	if u := s.upstream; u.isShared() && len(u.shared.members) == 1 && u.shared.replyOrder.empty() && u.isReusable() && !u.tainted {
-		return true
-	}
-	return s.backend.spares.find(sessionKey(s), sharedLabel) != nil
+	u := s.upstream
+	isOnlyUser := u.isShared() && len(u.shared.members) == 1 && u.shared.replyOrder.empty() && u.isReusable() && !u.tainted
+	return isOnlyUser || s.backend.spares.find(sessionKey(s), sharedLabel) != nil
+}
+
+// maxDeepUpstreams is the number of large pins at which a backend moves no more pipelines to a spare. They
+// are not worth filling the node's maxclients.
+const maxDeepUpstreams = 16
+
+// mayTakeSpare reports whether a pipeline of the session may use a connection that it could do without. One
+// with a revoked login cannot be replaced, so it must stay shared.
+func (s *session) mayTakeSpare() bool {
+	return s.backend.counters.pinned[command.PinLarge].Load() < maxDeepUpstreams && !s.hasRevokedLogin()
 }
 
 // pinForDepth pins a session for a deep pipeline if there is a spare, and reports whether it did.
@@ -107,7 +114,7 @@ func (l *loop) pinForDepth(s *session) bool {
 // moveToSpare moves a session, with its unsent commands, to a spare if there is one. It reports whether it
 // did, and the caller must then set the pin.
 func (l *loop) moveToSpare(s *session) bool {
-	if s.phase != phaseAttached && s.phase != phaseIdle || !l.mayAttach(s) || !l.hasSpareFor(s) {
+	if s.phase != phaseAttached && s.phase != phaseIdle || !l.mayAttach(s) || !s.mayTakeSpare() || !l.hasSpareFor(s) {
 		return false
 	}
 	l.leaveSharedUpstream(s)
@@ -118,19 +125,13 @@ func (l *loop) moveToSpare(s *session) bool {
 	return true
 }
 
-const (
-	// spareDialTimeout is how long after a dial for a spare the next one may begin, unless that one succeeds.
-	spareDialTimeout = time.Second
-	// maxDeepUpstreams is the number of large pins at which a loop dials no more spares. They are not worth
-	// filling the node's maxclients.
-	maxDeepUpstreams = 16
-)
+// spareDialTimeout is how long after a dial for a spare the next one may begin, unless that one succeeds.
+const spareDialTimeout = time.Second
 
 // dialSpare dials a spare with the session's key.
 func (l *loop) dialSpare(s *session) {
 	backend := s.backend
-	if l.now < backend.nextSpareDialAt || !s.upstream.usable() || !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) ||
-		backend.counters.pinned[command.PinLarge].Load() >= maxDeepUpstreams || s.hasRevokedLogin() {
+	if l.now < backend.nextSpareDialAt || !s.upstream.usable() || !s.mayDial(l.now) || backend.master.hasReservedSlot(l.now) {
 		return
 	}
 	backend.nextSpareDialAt = l.now.Add(spareDialTimeout)
@@ -149,7 +150,9 @@ func (l *loop) onSpareDialed(req dialRequest, c *connect.Conn, err error) {
 		return
 	}
 	if u := l.addMasterUpstream(req, c); u != nil {
-		u.key, req.backend.nextSpareDialAt = req.key, 0
-		l.putSpare(u)
+		u.key = req.key
+		if l.putSpare(u); l.ownsUpstream(u) {
+			req.backend.nextSpareDialAt = 0
+		}
 	}
 }
