@@ -59,7 +59,8 @@ func (l *loop) requestLease(s *session, revoked *revokedLogin) bool {
 	}
 	for _, pool := range s.backend.sharedPools {
 		for _, u := range pool.upstreams {
-			if !s.mayLease(pool.key) || !u.usable() || len(u.shared.members) > 0 && (s.pin.reason == command.PinBlocking || s.pin.reason == command.PinSubscribe) {
+			inUse := len(u.shared.members) > 0 && (pool.key.lane != laneScripts || !u.shared.replyOrder.empty())
+			if !s.mayLease(pool.key) || !u.usable() || inUse && (s.pin.reason == command.PinBlocking || s.pin.reason == command.PinSubscribe) {
 				continue
 			}
 			if revoked.waiter == nil || revoked.waiter.phase != phaseWaiting {
@@ -155,11 +156,7 @@ func (l *loop) leaseWhenIdle(u *upstream) {
 		revoked.waiter, sh.leaseFor = nil, nil
 		return
 	}
-	u.forEachMember(func(member *session) {
-		if member.pending == nil {
-			l.detach(member)
-		}
-	})
+	l.detachIdleMembers(u)
 	if sh.isIdle() && len(sh.orphanedBytes) == 0 {
 		revoked.waiter, sh.leaseFor = nil, nil
 		l.retire(u)

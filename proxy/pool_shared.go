@@ -133,17 +133,34 @@ func (l *loop) switchLane(s *session, target lane) bool {
 		s.in.stalled = true
 		return false
 	}
-	l.leaveLane(s)
-	s.membership.lane = target
-	return true
-}
-
-// leaveLane detaches a session from its shared upstream, if it has one.
-func (l *loop) leaveLane(s *session) {
 	if sh := s.sharedState(); sh != nil {
 		sh.keepUntil = l.now.Add(laneKeepTime)
 		l.detach(s)
 	}
+	s.membership.lane = target
+	return true
+}
+
+// checkIdleShared retires a shared upstream that expects no replies, once it is no longer needed. Idle
+// members keep only the default lane's: at the node's maxclients, that one must be able to get the slot.
+func (l *loop) checkIdleShared(u *upstream) {
+	switch sh := u.shared; {
+	case len(sh.members) == 0:
+		l.scheduleFlush(u)
+	case sh.pool.key.lane != laneScripts:
+	case l.now.Sub(u.lastProgressAt) < laneKeepTime:
+		l.watch(u)
+	default:
+		l.detachIdleMembers(u)
+	}
+}
+
+func (l *loop) detachIdleMembers(u *upstream) {
+	u.forEachMember(func(s *session) {
+		if s.pending == nil {
+			l.detach(s)
+		}
+	})
 }
 
 // canMovePending reports whether the session can take its pending commands from a shared upstream to

@@ -19,6 +19,7 @@ import (
 	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/replication"
 	"holdfast/proxy/internal/tlsio"
+	"holdfast/resp"
 	"holdfast/sentinel"
 )
 
@@ -124,7 +125,9 @@ type master struct {
 }
 
 // route looks up a command in the command table.
-func (m *master) route(cmd []byte) command.Route { return m.server.Table().Lookup(cmd) }
+func (m *master) route(cmd []byte) command.Route {
+	return lookUpRoute(m.server.Table(), resp.Name(cmd), cmd)
+}
 
 // acceptsRole reports whether a node with this role may serve m's clients.
 func (m *master) acceptsRole(role string) bool { return connect.HasRole(role, m.role) }

@@ -56,9 +56,6 @@ func (l *loop) sendSyntheticReplies(s *session) bool {
 // onAllAnswered is called when a session has no pending commands left. It returns false if the
 // session is closed.
 func (l *loop) onAllAnswered(s *session) bool {
-	if sh := s.sharedState(); sh != nil && sh.pool.key.lane == laneScripts {
-		l.leaveLane(s) // idle members would keep the upstream from becoming a spare
-	}
 	if s.membership.targetKey != nil {
 		l.finishPoolSwitch(s)
 	}

@@ -138,8 +138,8 @@ func (l *loop) checkWatched() {
 			l.checkReplicaProgress(u.replica)
 		case u.isShared() && !u.shared.replyOrder.empty():
 			l.checkSharedProgress(u)
-		case u.isShared() && len(u.shared.members) == 0:
-			l.scheduleFlush(u) // to retire it after keepUntil
+		case u.isShared():
+			l.checkIdleShared(u)
 		}
 	}
 }

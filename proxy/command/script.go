@@ -10,8 +10,13 @@ import (
 // CalledSHA returns the digest in an EVALSHA or EVALSHA_RO, and nil for any other command. cmd may be
 // incomplete.
 func CalledSHA(cmd []byte) []byte {
-	if name := resp.Name(cmd); !Is(name, "evalsha") && !Is(name, "evalsha_ro") {
+	name := resp.Name(cmd)
+	if !Is(name, "evalsha") && !Is(name, "evalsha_ro") {
 		return nil
+	}
+	const at, size = len("*3\r\n$7\r\nEVALSHA\r\n$40\r\n"), 40
+	if len(name) == 7 && len(cmd) >= at+size && string(cmd[2:8]) == "\r\n$7\r\n" && cmd[0] == '*' && string(cmd[at-5:at]) == "$40\r\n" { // the usual form
+		return cmd[at : at+size]
 	}
 	if cmd[0] == '*' {
 		start, size := locateArg(cmd, 1)
