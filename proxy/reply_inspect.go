@@ -24,9 +24,10 @@ func (m *master) needsNoInspection(cmd []byte) bool {
 // isRepeatable reports whether a command may run again on another node.
 func (m *master) isRepeatable(cmd []byte) bool { return m.server.Table().Repeatable(cmd) }
 
-// needsInspection reports whether the reply to e, the current entry, must be inspected.
+// needsInspection reports whether the reply to e, the current entry, must be inspected. A
+// transaction with such a command is never shared; see findTransaction.
 func (s *session) needsInspection(e *inflight.Entry) bool {
-	return e.Inspect || e.Kind == command.Hello || e.Kind == command.Exec && !s.state.AllQueued(s.backend.master.needsNoInspection)
+	return e.Inspect || e.Kind == command.Hello || e.Kind == command.Exec && !s.upstream.isShared() && !s.state.AllQueued(s.backend.master.needsNoInspection)
 }
 
 // markForInspection recomputes Inspect for commands that another process has handed over.
