@@ -75,7 +75,7 @@ func (w *world) measureWait(c *client) {
 		t.stalled, t.indirect = t.stalled+sampleInterval, true
 	case had(func(a *attempt) bool { return (a.open() || a.awaitsLaterReplies()) && c.mayAwait(a.upstream) }):
 		t.silent += sampleInterval
-	case p.serving && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
+	case (p.serving || c.replicaOnly()) && c.hadUpstream(w.net.Now(), func(u *upstream) bool { return u.partial != nil && c.mayAwait(u) }): // its token may not fit into the socket
 		t.silent, t.indirect = t.silent+sampleInterval, true
 	case p.serving && cmd.queued() && len(cmd.attempts) == 0 && c.mayAwaitOwnCommand(cmd.issuedAt): // that command aborts the transaction
 		t.silent, t.indirect = t.silent+sampleInterval, true
