@@ -166,7 +166,7 @@ sim:
 sim-faults: redis
 	@$(SIM) -faults $(ARGS)
 
-# Benchmarks, about 25 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
+# Benchmarks, about 35 minutes. ARGS="-classes c50,c500 -rounds 3" runs fewer. See docs/performance.md.
 bench: deps build
 	go run ./internal/tools/bench -holdfast bin/holdfast -json bin/bench.json $(ARGS)
 
