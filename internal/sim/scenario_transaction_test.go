@@ -18,8 +18,9 @@ func TestWatchOutlastsIdleTimeAndOtherCommands(t *testing.T) {
 		other := s.dial()
 		other.send("WATCH other", "MULTI", "SET k theirs", "EXEC")
 		other.expect(replyOK, replyOK, replyQueued, arrayReply(replyOK))
-		c.send("MULTI", "SET k mine", "EXEC")
-		c.expect(replyOK, replyQueued, "*-1\r\n")
+		c.doExpect("MULTI", replyOK) // alone, or it could share the connection that has the WATCH by chance
+		c.send("SET k mine", "EXEC")
+		c.expect(replyQueued, "*-1\r\n")
 	})
 }
 
