@@ -71,6 +71,12 @@ redis:
   #username: holdfast
   #password: secret
   #password_file: /run/secrets/redis
+  # A separate login for holdfast's own commands, which no client ever gets (docs/rights.md).
+  # Default: the login above, or that of a listener.
+  #admin:
+    #username: holdfast-admin
+    #password: secret
+    #password_file: /run/secrets/redis-admin
   # TLS to the nodes. Not used for listeners with mode: tunnel. All TLS files are PEM, and
   # are reread when they change.
   #tls:

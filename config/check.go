@@ -15,6 +15,7 @@ func (ld *loader) check() {
 	ld.implyTLS("redis.tls", &ld.Redis.TLS)
 	ld.checkSentinel()
 	ld.checkLogin("redis.", ld.Redis.Login)
+	ld.checkLogin("redis.admin.", ld.Redis.Admin)
 	ld.checkClientTLS("redis.tls", &ld.Redis.TLS)
 	bound := ld.checkListeners()
 	ld.checkSentinelEndpoints(bound)

@@ -6,6 +6,7 @@
 package config
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -45,7 +46,8 @@ type Login struct {
 // Redis configures connections to the Redis nodes.
 type Redis struct {
 	Login `yaml:",inline"`
-	TLS   ClientTLS `yaml:"tls"` // not used in tunnel mode
+	TLS   ClientTLS `yaml:"tls"`             // not used in tunnel mode
+	Admin Login     `yaml:"admin,omitempty"` // for holdfast's own commands, and never for a client's
 }
 
 // Sentinel configures the Sentinel addresses and the connections to them.
@@ -299,12 +301,12 @@ func (c *Config) HoldFor(l Listener) Hold {
 }
 
 // Masters maps the name of each configured master to the login used to verify the role of its
-// nodes. If a master has several listeners, the first one with a login provides it.
+// nodes. That is Redis.Admin if it is set, and otherwise the first login of the master's listeners.
 func (c *Config) Masters() map[string]Login {
 	masters := make(map[string]Login)
 	for _, l := range c.Listeners {
 		if l.Role != RoleSentinel && masters[l.Master] == (Login{}) {
-			masters[l.Master] = c.LoginFor(l)
+			masters[l.Master] = cmp.Or(c.Redis.Admin, c.LoginFor(l))
 		}
 	}
 	return masters

@@ -70,7 +70,7 @@ listeners[2].prefer[1]: "redis-1" is invalid; write an IP address with an option
 listeners[1].role: replica cannot be combined with acknowledge or max_unreplicated, which apply only to writes; remove them (line 4)
 listeners[2].role: this listener and listeners[1] use the same replica, so they need the same max_lag, prefer and skip_priority_0 (line 5)`,
 	"second_document":       `found a second YAML document (line 4); remove the line with ---, because the configuration must be a single document`,
-	"section_not_a_mapping": `redis: must be a mapping (key: value pairs); valid keys here: username, password, password_file, tls (line 4)`,
+	"section_not_a_mapping": `redis: must be a mapping (key: value pairs); valid keys here: username, password, password_file, tls, admin (line 4)`,
 	"sentinel_empty":        `sentinel.addresses[0]: is missing; write host:port (line 1)`,
 	"sentinel_host":         `sentinel.addresses[0]: has an invalid host; use an IP address or a host name (line 1)`,
 	"sentinel_ipv6":         `sentinel.addresses[0]: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (line 1)`,

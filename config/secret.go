@@ -36,6 +36,7 @@ func (ld *loader) readSecrets() { ld.forEachPassword(ld.readSecret) }
 func (c *Config) forEachPassword(visit func(prefix string, password *Secret, file string)) {
 	visit("sentinel.", &c.Sentinel.Password, c.Sentinel.PasswordFile)
 	visit("redis.", &c.Redis.Password, c.Redis.PasswordFile)
+	visit("redis.admin.", &c.Redis.Admin.Password, c.Redis.Admin.PasswordFile)
 	for i := range c.Listeners {
 		l := &c.Listeners[i]
 		visit(listenerKey(i, "redis."), &l.Redis.Password, l.Redis.PasswordFile)
