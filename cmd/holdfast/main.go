@@ -40,6 +40,7 @@ func commands() []command {
 	return []command{
 		{"run", "[FILE]", "run the proxy", aboutRun, examplesRun, runCommand},
 		{"check", "[FILE]", "check a configuration and report all errors", aboutCheck, examplesCheck, checkCommand},
+		{"acl", "[FILE]", "print the Redis ACL rules that a configuration needs", aboutACL, examplesACL, aclCommand},
 		{"doctor", "[FILE]", "find problems in the Sentinels, the Redis nodes and this machine", aboutDoctor, examplesDoctor, doctorCommand},
 		{"status", "", "show the state of a running holdfast", aboutStatus, examplesStatus, statusCommand},
 		{"ready", "", "check whether a running holdfast can serve clients", aboutReady, examplesReady, probeCommand("/readyz")},

@@ -1,4 +1,5 @@
-// Package rights tests whether a server would accept a login or a command, without changing it.
+// Package rights lists the ACL rules that holdfast needs, and tests whether a server would accept a
+// login or a command, without changing it.
 package rights
 
 import (
