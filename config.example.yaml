@@ -12,28 +12,24 @@
 # Put passwords in single quotes. A password_file has one line and is reread when it
 # changes; its path is relative to the working directory. Passwords are never logged.
 #
-# These variables set keys that the file omits. An empty variable counts as unset.
+# A key can also be written with its path: "failover.on_crash: request".
 #
-#   HOLDFAST_SENTINEL_USERNAME, _PASSWORD, _PASSWORD_FILE    sentinel.username ...
-#   HOLDFAST_REDIS_USERNAME, _PASSWORD, _PASSWORD_FILE       redis.username ...
-#   HOLDFAST_SENTINEL_TLS, _ENABLED, _CA_FILE, _CERT_FILE, _KEY_FILE, _SERVER_NAME, _VERIFY
-#   HOLDFAST_REDIS_TLS, _ENABLED, _CA_FILE, _CERT_FILE, _KEY_FILE, _SERVER_NAME, _VERIFY
-#                           sentinel.tls and redis.tls, as in HOLDFAST_REDIS_TLS_CA_FILE
-#   HOLDFAST_SENTINELS      sentinel.addresses
-#   HOLDFAST_RELEASE        failover.release
-#   HOLDFAST_HEALTH         health.address
-#   HOLDFAST_LOG_LEVEL      log.level
+# --set KEY=VALUE overrides a key: --set failover.on_crash=request, --set listeners[1].max_wait=2s
+# or, if there is one listener, --set acknowledge=1.
 #
-# These define a listener if the file has none. With HOLDFAST_SENTINELS and
-# HOLDFAST_MASTER, no file is needed.
+# A variable sets a key that the file omits. An empty variable counts as unset. Its name is
+# HOLDFAST_ and the key's path in capitals, with _ for each dot: HOLDFAST_REDIS_PASSWORD. If the
+# file has no listeners, HOLDFAST_LISTEN_ and a listener's key define one: HOLDFAST_LISTEN_MODE.
+# vip and address_map have no variables. These keys have shorter names instead:
 #
-#   HOLDFAST_MASTER         master
-#   HOLDFAST_LISTEN         address; default 0.0.0.0:6379
-#   HOLDFAST_LISTEN_PASSWORD, HOLDFAST_LISTEN_PASSWORD_FILE, HOLDFAST_TRUST, HOLDFAST_ANNOUNCE
-#   HOLDFAST_LISTEN_TLS_CERT_FILE, HOLDFAST_LISTEN_TLS_KEY_FILE, HOLDFAST_LISTEN_TLS_CLIENT_CA_FILE
+#   HOLDFAST_SENTINELS   sentinel.addresses     HOLDFAST_MASTER     the listener's master
+#   HOLDFAST_HEALTH      health.address         HOLDFAST_LISTEN     its address; default 0.0.0.0:6379
+#   HOLDFAST_RELEASE     failover.release       HOLDFAST_TRUST      its trust
+#                                               HOLDFAST_ANNOUNCE   its announce
 #
-# HOLDFAST_SENTINEL_LISTEN, or the flag --sentinel-listen, adds a listener with role: sentinel
-# at that address.
+# With HOLDFAST_SENTINELS and HOLDFAST_MASTER, no file is needed. HOLDFAST_REDIS_TLS and
+# HOLDFAST_SENTINEL_TLS stand for "tls: true". HOLDFAST_SENTINEL_LISTEN, or the flag
+# --sentinel-listen, adds a listener with role: sentinel at that address.
 
 sentinel:
   # holdfast discovers the other Sentinels through any one that responds. List all, so

@@ -14,6 +14,7 @@ import (
 
 	"gopkg.in/yaml.v3"
 
+	"holdfast/internal/configkey"
 	"holdfast/internal/testkit/suite"
 )
 
@@ -109,18 +110,14 @@ func collectNodePaths(path string, n *yaml.Node, paths map[string]bool) {
 	}
 }
 
-func TestExampleListsEveryVariable(t *testing.T) {
+func TestExampleListsEveryVariableThatBreaksTheRule(t *testing.T) {
 	text := string(readExample(t))
+	regular := make(map[string]bool)
+	for _, key := range knownKeys {
+		regular[configkey.RegularVariable(key.path)] = true
+	}
 	Parse(nil, func(name string) string {
-		for _, suffix := range []string{"_USERNAME", "_PASSWORD", "_PASSWORD_FILE"} {
-			if rest, ok := strings.CutSuffix(name, suffix); ok && strings.Contains(text, rest+"_USERNAME, _PASSWORD, _PASSWORD_FILE") {
-				return ""
-			}
-		}
-		if section, key, ok := strings.Cut(name, "_TLS_"); ok && regexp.MustCompile(section+`_TLS\b.*\b_`+key+`\b`).MatchString(text) {
-			return ""
-		}
-		if !regexp.MustCompile(`\b` + name + `\b`).MatchString(text) {
+		if !regular[name] && !regexp.MustCompile(`\b`+name+`\b`).MatchString(text) {
 			t.Errorf("%s is not in the example", name)
 		}
 		return ""

@@ -73,40 +73,70 @@ func (ld *loader) decodeStruct(key string, n *yaml.Node, v reflect.Value) {
 		ld.decodeSwitch(key, n, names, fields["enabled"])
 		return
 	}
-	standardName := func(name string) string {
-		if i := slices.IndexFunc(names, func(known string) bool { return foldName(known) == foldName(name) }); i >= 0 {
-			return names[i]
+	decodeKey := func(name string, nameNode, value *yaml.Node) {
+		path, field, problem := fieldPath(key, name), fields[name], ""
+		if !field.IsValid() {
+			ld.spend(len(knownKeys)) // the advice is slow to find
+			path, field, problem = findKey(key, v, name)
 		}
-		return name
-	}
-	ld.forEachKey(key, n, standardName, func(name string, nameNode, value *yaml.Node) {
-		path := fieldPath(key, name)
-		ld.keyLines[path] = nameNode.Line
-		switch field, known := fields[name]; {
-		case known && field.Type() == reflect.TypeFor[Secret]():
-			ld.decodePassword(path, nameNode, value, field.Addr().Interface().(*Secret))
-		case known:
-			ld.decode(path, lineLabel(nameNode.Line), value, field)
+		switch {
+		case problem == "":
+			ld.decodeField(path, nameNode, value, field)
 		case key == "" && (strings.HasPrefix(name, "x-") || ld.aliased[value]): // a place for anchors, as in Compose files
-		case fields["password"].IsValid() && !strings.Contains(name, ":") && ld.spend(len(n.Content)) && splitsPassword(n, nameNode):
-			ld.errorf(fieldPath(key, "password"), "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
+		case !strings.Contains(name, ":") && ld.spend(len(n.Content)) && splitPassword(n, nameNode) != "":
+			path, _, _ = findKey(key, v, splitPassword(n, nameNode))
+			ld.errorf(path, "is followed by a comma and an unknown key; if they are part of the password, "+msgQuotePassword)
 		default:
 			ld.origin[path] = lineLabel(nameNode.Line)
-			ld.errorf(path, "unknown key; valid keys here: %s", strings.Join(names, ", "))
+			ld.errorf(path, "%s", problem)
+		}
+	}
+	var indexed []func() // a key such as listeners[0].mode may precede its list
+	ld.forEachKey(key, n, func(name string) string { return standardName(names, name) }, func(name string, nameNode, value *yaml.Node) {
+		if strings.Contains(name, "[") {
+			indexed = append(indexed, func() { decodeKey(name, nameNode, value) })
+		} else {
+			decodeKey(name, nameNode, value)
 		}
 	})
+	for _, decode := range indexed {
+		decode()
+	}
 }
 
-// foldName removes the differences between max_wait, max-wait and maxWait.
-func foldName(name string) string { return strings.ToLower(wordSeparators.Replace(name)) }
+// decodeField decodes value into the field of key. With dotted keys, a file can name a key in several
+// places. That adds to a section, and is an error for any other key.
+func (ld *loader) decodeField(key string, nameNode, value *yaml.Node, field reflect.Value) {
+	if isSection(field.Type()) {
+		ld.keyLines[key] = nameNode.Line
+	} else if !ld.claimKey(key, nameNode.Line) {
+		return
+	}
+	if password, ok := field.Addr().Interface().(*Secret); ok {
+		ld.decodePassword(key, nameNode, value, password)
+	} else {
+		ld.decode(key, lineLabel(nameNode.Line), value, field)
+	}
+}
 
-var wordSeparators = strings.NewReplacer("_", "", "-", "")
+// claimKey records the line of a key. It reports an error and returns false if the key already has one.
+func (ld *loader) claimKey(key string, line int) bool {
+	if other := ld.keyLines[key]; other != 0 {
+		ld.origin[key] = lineLabel(max(line, other))
+		ld.errorf(key, msgDuplicateKey, min(line, other))
+		return false
+	}
+	ld.keyLines[key] = line
+	return true
+}
+
+const msgDuplicateKey = "duplicate key, first set on line %d; remove one"
 
 // decodeSwitch decodes a section that is written as a single value, like tls: true. enabled is the
 // section's key of that name, if it has one.
 func (ld *loader) decodeSwitch(key string, n *yaml.Node, names []string, enabled reflect.Value) {
 	if n.Kind == yaml.ScalarNode && enabled.IsValid() {
-		if text, ok := ld.expandedText(key, n); ok {
+		if text, ok := ld.expandedText(key, n); ok && ld.claimKey(key+".enabled", ld.keyLines[key]) {
 			ld.origin[key+".enabled"] = ld.origin[key]
 			ld.setScalar(key, text, enabled)
 		}
@@ -260,8 +290,8 @@ func (ld *loader) decodeCommand(key string, n *yaml.Node, command *Command) {
 }
 
 // forEachKey calls visit for each key of the mapping n, including those that it merges in with <<.
-// standardName maps the spellings of a key to one name. Duplicate and non-scalar keys are errors.
-func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string) string, visit func(name string, nameNode, value *yaml.Node)) {
+// standardize maps the spellings of a key to one name. Duplicate and non-scalar keys are errors.
+func (ld *loader) forEachKey(key string, n *yaml.Node, standardize func(string) string, visit func(name string, nameNode, value *yaml.Node)) {
 	keyError := func(name string, line int, format string, args ...any) {
 		ld.origin[fieldPath(key, name)] = lineLabel(line)
 		ld.errorf(fieldPath(key, name), format, args...)
@@ -277,7 +307,7 @@ func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string)
 			if !ld.spendValue(nameNode, value) {
 				return
 			}
-			switch name := standardName(nameNode.Value); {
+			switch name := standardize(nameNode.Value); {
 			case nameNode.Kind != yaml.ScalarNode:
 				keyError("?", nameNode.Line, "a key must be plain text; put quotes around a value that begins with [ or {")
 			case nameNode.ShortTag() == "!!merge" && resolveAlias(value).Kind == yaml.SequenceNode:
@@ -285,8 +315,10 @@ func (ld *loader) forEachKey(key string, n *yaml.Node, standardName func(string)
 				ld.valueCount += len(resolveAlias(value).Content)
 			case nameNode.ShortTag() == "!!merge":
 				sources = append(sources, value)
+			case firstLine[name] != 0 && strings.Contains(name, ".") && key != "sentinel.address_map":
+				visit(name, nameNode, value) // reports the duplicate under its path
 			case firstLine[name] != 0:
-				keyError(name, nameNode.Line, "duplicate key, first set on line %d; remove one", firstLine[name])
+				keyError(name, nameNode.Line, msgDuplicateKey, firstLine[name])
 			default:
 				if firstLine[name] = nameNode.Line; !visited[name] { // the first mapping that has a key wins
 					visited[name] = true
@@ -356,7 +388,7 @@ func fieldPath(key, name string) string {
 	if i := strings.IndexAny(name, ":= "); i > 0 {
 		name = name[:i+1] + "..."
 	}
-	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz_") != "" {
+	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz_0") != "" {
 		name = strconv.Quote(name)
 	}
 	if key == "" {
@@ -374,3 +406,6 @@ func entryPath(key, name string) string {
 }
 
 func lineLabel(line int) string { return fmt.Sprintf("line %d", line) }
+
+// isLine reports whether an origin is a line of the file, and not a flag or variable.
+func isLine(origin string) bool { return strings.HasPrefix(origin, "line ") }

@@ -1,103 +1,76 @@
 package config
 
 import (
-	"reflect"
 	"regexp"
 	"slices"
 	"strings"
 
 	"gopkg.in/yaml.v3"
+
+	"holdfast/internal/configkey"
 )
 
 // A variable is an environment variable and the key that it sets.
-type variable struct {
-	name, key string
-	field     any // pointer to the key's field
-}
+type variable struct{ name, key string }
 
-// globalVariables lists the variables for keys outside listeners.
-func (c *Config) globalVariables() []variable {
-	return slices.Concat([]variable{
-		{"HOLDFAST_SENTINELS", "sentinel.addresses", &c.Sentinel.Addresses},
-		{"HOLDFAST_SENTINEL_USERNAME", "sentinel.username", &c.Sentinel.Username},
-		{"HOLDFAST_SENTINEL_PASSWORD", "sentinel.password", &c.Sentinel.Password},
-		{"HOLDFAST_SENTINEL_PASSWORD_FILE", "sentinel.password_file", &c.Sentinel.PasswordFile},
-		{"HOLDFAST_SENTINEL_TLS", "sentinel.tls.enabled", &c.Sentinel.TLS.Enabled},
-		{"HOLDFAST_REDIS_USERNAME", "redis.username", &c.Redis.Username},
-		{"HOLDFAST_REDIS_PASSWORD", "redis.password", &c.Redis.Password},
-		{"HOLDFAST_REDIS_PASSWORD_FILE", "redis.password_file", &c.Redis.PasswordFile},
-		{"HOLDFAST_REDIS_TLS", "redis.tls.enabled", &c.Redis.TLS.Enabled},
-		{"HOLDFAST_RELEASE", "failover.release", &c.Failover.Release},
-		{"HOLDFAST_HEALTH", "health.address", &c.Health.Address},
-		{"HOLDFAST_LOG_LEVEL", "log.level", &c.Log.Level},
-	},
-		sectionVariables("HOLDFAST_SENTINEL_TLS", "sentinel.tls", &c.Sentinel.TLS),
-		sectionVariables("HOLDFAST_REDIS_TLS", "redis.tls", &c.Redis.TLS))
-}
-
-// listenerVariables lists the variables for l, the only listener.
-func listenerVariables(l *Listener) []variable {
-	return append([]variable{
-		{"HOLDFAST_LISTEN", "listeners[0].address", &l.Address},
-		{"HOLDFAST_MASTER", "listeners[0].master", &l.Master},
-		{"HOLDFAST_TRUST", "listeners[0].trust", &l.Trust},
-		{"HOLDFAST_ANNOUNCE", "listeners[0].announce", &l.Announce},
-		{"HOLDFAST_LISTEN_PASSWORD", "listeners[0].password", &l.Password},
-		{"HOLDFAST_LISTEN_PASSWORD_FILE", "listeners[0].password_file", &l.PasswordFile},
-	}, sectionVariables("HOLDFAST_LISTEN_TLS", "listeners[0].tls", &l.TLS)...)
-}
-
-// sectionVariables returns a variable for each key of a section.
-func sectionVariables(prefix, key string, section any) (variables []variable) {
-	names, fields := yamlFields(reflect.ValueOf(section).Elem())
-	for _, name := range names {
-		variables = append(variables, variable{prefix + "_" + strings.ToUpper(name), key + "." + name, fields[name].Addr().Interface()})
+// allVariables lists the variables of all keys.
+func allVariables() (variables []variable) {
+	for _, key := range knownKeys {
+		for _, name := range configkey.Variables(key.path) {
+			variables = append(variables, variable{name, key.path})
+		}
 	}
 	return variables
 }
 
-// applyEnvironment fills the keys that the file leaves unset from environment variables. Setting a
-// key in both places is an error, so there is no precedence to remember. An empty variable counts
+// applyEnvironment fills the keys that the file leaves unset from environment variables. Different
+// values in both places are an error, so there is no precedence to remember. An empty variable counts
 // as unset, because that is how Compose files and Helm charts omit one.
 func (ld *loader) applyEnvironment() {
-	ld.applyVariables(ld.globalVariables())
-
-	// The variables of a listener cannot be combined with listeners in the file, because it would be
-	// unclear which listener they refer to.
-	var set []string
-	for _, v := range listenerVariables(&Listener{}) {
-		if ld.getenv(v.name) != "" {
-			set = append(set, v.name)
-		}
-	}
-	switch names := strings.Join(set, ", "); {
-	case names == "":
-	case ld.origin["listeners"] != "":
-		ld.errorf("listeners", "is set both in the file and by %s; remove one", names)
-	default:
-		ld.addDefaultListener(names)
-		ld.applyVariables(listenerVariables(&ld.Listeners[0]))
-	}
-}
-
-func (ld *loader) applyVariables(variables []variable) {
-	for _, v := range variables {
-		switch value, origin := ld.getenv(v.name), ld.origin[v.key]; {
-		case value == "":
-		case strings.HasPrefix(origin, "HOLDFAST_"):
-			ld.errorf(v.key, "is also set by %s; remove one", v.name)
-		case origin != "":
-			ld.errorf(v.key, "is set both in the file and by %s; remove one", v.name)
+	var ofListener []variable
+	var names []string
+	for _, v := range allVariables() {
+		switch {
+		case ld.getenv(v.name) == "":
+		case strings.HasPrefix(v.key, configkey.Listener):
+			ofListener, names = append(ofListener, v), append(names, v.name)
 		default:
-			ld.setFromText(v.key, v.name, value, v.field)
+			ld.applyVariable(v)
 		}
 	}
+	if len(ofListener) == 0 {
+		return
+	}
+	if ld.origin["listeners"] != "" {
+		ld.compareListeners(ofListener)
+		return
+	}
+	ld.addDefaultListener(strings.Join(names, ", "))
+	for _, v := range ofListener {
+		ld.applyVariable(v)
+	}
 }
+
+func (ld *loader) applyVariable(v variable) {
+	switch origin := ld.origin[v.key]; {
+	case origin == "":
+		ld.setFromText(v.key, v.name, ld.getenv(v.name))
+	case ld.agrees(v.key, ld.getenv(v.name)):
+	case strings.HasPrefix(origin, "HOLDFAST_"):
+		ld.errorf(v.key, "is also set by %s; remove one", v.name)
+	default:
+		ld.errorf(v.key, msgSetTwice, v.name)
+	}
+}
+
+const msgSetTwice = "is set both in the file and by %s, to different values; remove one"
 
 // setFromText sets a key from a variable or flag, which accept the same forms as the file.
-func (ld *loader) setFromText(key, origin, text string, field any) {
+func (ld *loader) setFromText(key, origin, text string) {
+	field := ld.field(key)
+	field.Set(defaultOf(key)) // the default decides which numbers need a unit
 	ld.noExpand = true
-	ld.decode(key, origin, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}, reflect.ValueOf(field).Elem())
+	ld.decode(key, origin, &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: text}, field)
 	ld.noExpand = false
 }
 
@@ -130,7 +103,26 @@ var notASetting = regexp.MustCompile(`^HOLDFAST_(SUCCESSOR=|VIP_|TEST_|(\w+_)?(S
 func (ld *loader) warnUnknownVariables(environ []string, used map[string]bool) {
 	for _, entry := range slices.Sorted(slices.Values(environ)) {
 		if name, value, _ := strings.Cut(entry, "="); strings.HasPrefix(name, "HOLDFAST_") && value != "" && !used[name] && !notASetting.MatchString(entry) {
-			ld.warnings = append(ld.warnings, name+" is ignored, because holdfast has no such variable; use one that config.example.yaml lists, or a key in the file")
+			ld.warnings = append(ld.warnings, name+" is ignored, because holdfast has no such variable; "+adviseVariable(name))
 		}
 	}
+}
+
+// adviseVariable says what to use instead of an unknown variable.
+func adviseVariable(unknown string) string {
+	rest := strings.TrimPrefix(unknown, "HOLDFAST")
+	var similar []string
+	for _, v := range allVariables() {
+		regular := configkey.RegularVariable(v.key)
+		if unknown == regular {
+			return "use " + v.name
+		}
+		if v.name == configkey.Variable(v.key) && strings.HasSuffix(regular, rest) {
+			similar = append(similar, v.name)
+		}
+	}
+	if len(similar) > 0 {
+		return "use " + strings.Join(similar, " or ")
+	}
+	return "config.example.yaml says how variables are named"
 }

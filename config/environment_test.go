@@ -103,10 +103,11 @@ func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 			`sentinel.addresses: at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
 listeners: at least one is required; add one here, or name the master in --master or HOLDFAST_MASTER`},
 		{"set in both file and environment", sentinels + listeners + "log:\n  level: info\n",
-			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "info", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": ":1"},
-			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS; remove one (line 2)
-log.level: is set both in the file and by HOLDFAST_LOG_LEVEL; remove one (line 6)
-listeners: is set both in the file and by HOLDFAST_LISTEN, HOLDFAST_MASTER; remove one (line 3)`},
+			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "warn", "HOLDFAST_MASTER": "n", "HOLDFAST_LISTEN": ":1"},
+			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS, to different values; remove one (line 2)
+log.level: is set both in the file and by HOLDFAST_LOG_LEVEL, to different values; remove one (line 6)
+listeners[0].address: is set both in the file and by HOLDFAST_LISTEN, to different values; remove one (line 4)
+listeners[0].master: is set both in the file and by HOLDFAST_MASTER, to different values; remove one (line 4)`},
 		{"password in environment, password_file in file", sentinels + listeners + "redis:\n  password_file: testdata/secret\n",
 			env{"HOLDFAST_REDIS_PASSWORD": "hunter2"},
 			`redis.password_file: cannot be combined with redis.password (HOLDFAST_REDIS_PASSWORD); remove one (line 6)`},
@@ -121,7 +122,7 @@ failover.release: "now" is invalid; valid values: confirmed, promoted (HOLDFAST_
 		{"missing password file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
 			`sentinel.password_file: open testdata/absent: no such file or directory (HOLDFAST_SENTINEL_PASSWORD_FILE)`},
 		{"listener password with listeners in file", sentinels + listeners, env{"HOLDFAST_LISTEN_PASSWORD": "hunter2"},
-			`listeners: is set both in the file and by HOLDFAST_LISTEN_PASSWORD; remove one (line 3)`},
+			`listeners[0].password: cannot be set by HOLDFAST_LISTEN_PASSWORD, because the file defines the listeners; write password: ${HOLDFAST_LISTEN_PASSWORD} there, or remove the variable (line 4)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config, err := Parse([]byte(c.file), c.env.get)

@@ -142,7 +142,7 @@ func TestFormsInFile(t *testing.T) {
 // Variables, ${NAME} and flags accept every form that the file accepts.
 func TestFormsInVariablesAndFlags(t *testing.T) {
 	variables := make(map[string]string)
-	for _, v := range append(new(Config).globalVariables(), listenerVariables(&Listener{})...) {
+	for _, v := range allVariables() {
 		variables[v.key] = v.name
 	}
 	for key, forms := range acceptedForms {
@@ -161,9 +161,11 @@ func TestFormsInVariablesAndFlags(t *testing.T) {
 						t.Errorf("%s: %s in %s is read as %s, want %s; warnings: %q", key, value, source, got, want, ld.warnings)
 					}
 				}
-				if value != "0x1388" { // only YAML has hexadecimal numbers
-					check("${V}", fileWith(key, "${V}"), env{"V": value}, Flags{})
+				if value == "0x1388" { // only YAML has hexadecimal numbers
+					continue
 				}
+				check("${V}", fileWith(key, "${V}"), env{"V": value}, Flags{})
+				check("--set", fileWith("log.level", "info"), nil, setFlags(key+"="+value))
 				if name := variables[key]; name != "" {
 					for _, value := range []string{value, `"` + value + `"`, value + "\r"} { // as env files leave it
 						e := env{"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": "1"}

@@ -115,7 +115,7 @@ hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 	"unknown_key":         `vips: unknown key; valid keys here: sentinel, redis, listeners, hold, failover, limits, drain, handover, health, vip, log (line 4)`,
 	"unknown_key_in_list": `listeners[0].ssl: unknown key; valid keys here: address, master, role, mode, redis, password, password_file, trust, tls, announce, networks, proxy_protocol, max_wait, on_failure, fail_fast_after, check_master, reads, consistency, max_lag, prefer, skip_priority_0, acknowledge, acknowledge_timeout, acknowledge_without, max_unreplicated (line 5)`,
 	"unknown_key_nested":  `sentinel.adresses: unknown key; valid keys here: addresses, username, password, password_file, tls, poll_interval, timeout, address_map (line 2)`,
-	"unknown_key_dotted":  `"log.level": unknown key; valid keys here: sentinel, redis, listeners, hold, failover, limits, drain, handover, health, vip, log (line 4)`,
+	"unknown_key_dotted":  `log.levle: unknown key; valid keys here: level, format, slow_commands (line 4)`,
 }
 
 func TestInvalidFilesGiveExactErrors(t *testing.T) {

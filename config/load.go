@@ -90,23 +90,26 @@ func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, 
 	if getenv == nil {
 		getenv = func(string) string { return "" }
 	}
-	d := &loader{
-		Config: Default(), getenv: getenv, lines: splitLines(text),
-		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
-		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool), bareNumbers: make(map[string]bool),
-		splitLists: make(map[string][]string),
-	}
+	d := newLoader(Default(), getenv)
+	d.lines, d.hasFile = splitLines(text), root != nil
 	if root != nil {
 		findAliased(root, d.aliased)
 		d.decodeStruct("", root, reflect.ValueOf(&d.Config).Elem())
 	}
-	d.applyEnvironment()
-	d.applyFlags(flags)
 	if err := d.expansionError(); err != nil {
 		return nil, err
 	}
-	d.applyURLMaster(d.resolveSentinelAddresses())
+	d.applyEnvironment()
+	ofEndpoint := d.applyFlags(flags)
+	if err := d.expansionError(); err != nil {
+		return nil, err
+	}
+	d.applyURLMaster(d.resolveSentinelAddresses("sentinel.addresses", d.Sentinel.Addresses))
+	d.applyRepeatedSentinels()
 	d.addSentinelEndpoint(flags.SentinelListen)
+	for key, value := range ofEndpoint.All() {
+		d.applySetting(key, value)
+	}
 	d.readSecrets()
 	d.check()
 	d.warnEmptyListenerPasswords()
@@ -115,6 +118,15 @@ func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, 
 		d.errs = slices.Insert(d.errs, 0, err)
 	}
 	return d, nil
+}
+
+func newLoader(c Config, getenv func(name string) string) *loader {
+	return &loader{
+		Config: c, getenv: getenv,
+		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
+		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool), bareNumbers: make(map[string]bool),
+		splitLists: make(map[string][]string), usedByListeners: make(map[string]bool),
+	}
 }
 
 func (ld *loader) result() (*Config, error) {
@@ -141,6 +153,7 @@ type loader struct {
 	bareNumbers        map[string]bool // durations that were written without a unit
 	hasDefaultListener bool            // the listener does not come from the file
 
+	hasFile  bool                // there is a file with at least one key
 	lines    [][]rune            // the file content
 	keyLines map[string]int      // key -> its line, even if it has no value
 	aliased  map[*yaml.Node]bool // nodes that an alias refers to
@@ -148,6 +161,7 @@ type loader struct {
 	getenv           func(name string) string
 	noExpand         bool                         // do not expand variables in the value being decoded
 	hasUnsetVariable bool                         // a value refers to an unset variable
+	usedByListeners  map[string]bool              // variables that the file's listeners refer to
 	redactors        map[string]*strings.Replacer // key -> replacer that removes its expanded value from errors
 }
 

@@ -14,8 +14,8 @@ import (
 var (
 	// unspacedComment matches "#Xy7", but not "# a comment" or "## a comment".
 	unspacedComment = regexp.MustCompile(`^[ \t]+#+[^#\s]`)
-	// passwordKey matches the password key up to and including its colon.
-	passwordKey = regexp.MustCompile(`(?i)^["']?password["']?[ \t]*:`)
+	// passwordKey matches a password key, dotted or not, up to and including its colon.
+	passwordKey = regexp.MustCompile(`(?i)^["']?(?:[\w.\[\]-]*\.)?password["']?[ \t]*:`)
 	// commentedPassword matches a password key followed by an unspaced comment. It is used on files
 	// that fail to parse.
 	commentedPassword = regexp.MustCompile(`(?i)(password["']?[ \t]*:[ \t]+)#[^\s,}]+`)
@@ -73,18 +73,22 @@ func (ld *loader) warnDroppedText(key string, n *yaml.Node) {
 	}
 }
 
-// splitsPassword reports whether name, a key of the mapping n, looks like the rest of a password
-// that contains a comma. For example, {password: ab,cd} has the key cd.
-func splitsPassword(n, name *yaml.Node) bool {
-	afterPassword := false
+// splitPassword returns the key of a password in the mapping n if name, a later key, looks like the
+// rest of that password after a comma. For example, {password: ab,cd} has the key cd.
+func splitPassword(n, name *yaml.Node) (passwordName string) {
 	for i := 0; i < len(n.Content) && n.Style&yaml.FlowStyle != 0; i += 2 {
 		key, value := n.Content[i], n.Content[i+1]
-		if afterPassword = afterPassword && isNull(value) && value.Value == ""; key == name {
-			return afterPassword
+		if !isNull(value) || value.Value != "" {
+			passwordName = ""
 		}
-		afterPassword = afterPassword || key.Value == "password" && value.Style == 0
+		if key == name {
+			return passwordName
+		}
+		if value.Style == 0 && passwordKey.MatchString(key.Value+":") {
+			passwordName = key.Value
+		}
 	}
-	return false
+	return ""
 }
 
 // warnEmptyListenerPasswords warns about listeners that have a password or password_file key

@@ -110,7 +110,7 @@ func (ld *loader) addSentinelEndpoint(flag string) {
 	if flag != "" {
 		address, source = flag, "--sentinel-listen"
 	}
-	if address == "" || len(ld.Listeners) == 0 { // checkListeners reports the missing listener
+	if address == "" || len(ld.Listeners) == 0 || ld.hasSentinelEndpoint(address) { // checkListeners reports a missing listener
 		return
 	}
 	l := DefaultListener()

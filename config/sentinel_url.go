@@ -6,19 +6,20 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"holdfast/internal/configkey"
 )
 
-// resolveSentinelAddresses converts the Sentinels' addresses to host:port. A URL can also set the
-// master's name, logins and TLS, so this runs before those are checked. It returns the key of the
-// address that names a master, and that name.
-func (ld *loader) resolveSentinelAddresses() (masterKey, master string) {
-	addresses := ld.Sentinel.Addresses
+// resolveSentinelAddresses converts the addresses of the list listKey to host:port. A URL can also
+// set the master's name, logins and TLS, so this runs before those are checked. It returns the key
+// of the address that names a master, and that name.
+func (ld *loader) resolveSentinelAddresses(listKey string, addresses []string) (masterKey, master string) {
 	seen := make(map[endpoint]int)
 	var barePorts []string // keys of addresses without a host
 	var hasRemoteHost, afterOptions bool
 	schemeKeys := make(map[bool]string) // by whether the scheme stands for TLS
 	for i := range addresses {
-		key := elementPath("sentinel.addresses", i)
+		key := elementPath(listKey, i)
 		a, e, err := sentinelForm.resolve(addresses[i])
 		if afterOptions && a.scheme == "" { // may be the rest of a password
 			err = errors.New("follows the options of a URL; list all hosts before the ?, and percent-encode commas, semicolons and spaces in a password")
@@ -36,7 +37,7 @@ func (ld *loader) resolveSentinelAddresses() (masterKey, master string) {
 			ld.warn(key, "begins with a dash, which is read as part of the host; in a YAML list, put a space after each dash")
 		}
 		if first, duplicate := seen[e]; duplicate {
-			ld.errorf(key, "%q is a duplicate of %s; remove one", a.hostPort, elementPath("sentinel.addresses", first))
+			ld.errorf(key, "%q is a duplicate of %s; remove one", a.hostPort, elementPath(listKey, first))
 		} else if ld.checkDialable(key, a.hostPort, e) {
 			seen[e] = i
 		}
@@ -96,7 +97,7 @@ func (ld *loader) applySentinelURL(key string, a writtenAddress) (master string,
 	}
 	names := []string{master, u.Fragment}
 	for _, option := range slices.Sorted(maps.Keys(options)) {
-		switch value := options.Get(option); foldName(option) {
+		switch value := options.Get(option); configkey.Fold(option) {
 		case "master", "mastername", "service", "servicename", "sentinelservicename", "sentinelmasterid":
 			names = append(names, value)
 		case "sentinelusername":

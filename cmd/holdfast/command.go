@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"os"
 	"reflect"
 	"strings"
 	"time"
@@ -83,7 +84,11 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 	for {
 		if err := flags.Parse(args); err != nil {
 			if flags.Lookup("sentinel") != nil && strings.Contains(err.Error(), "not defined") {
-				err = fmt.Errorf("%w; other settings go into a configuration file or a variable, such as HOLDFAST_REDIS_PASSWORD", err)
+				err = fmt.Errorf("%w; other settings go into --set KEY=VALUE, a configuration file or a variable, such as HOLDFAST_REDIS_PASSWORD", err)
+			}
+			const ofSet = `" for flag -set: ` // follows the quoted argument, which may contain a password
+			if i := strings.LastIndex(err.Error(), ofSet); i >= 0 {
+				err = errors.New("invalid argument of --set: " + err.Error()[i+len(ofSet):])
 			}
 			return "", err
 		}
@@ -92,6 +97,9 @@ func (c command) parse(flags *flag.FlagSet, args []string) (operand string, err 
 		}
 		if strings.Contains(flags.Arg(0), "://") { // not quoted, because it may contain a password
 			return "", errors.New("unexpected argument; a URL belongs after a flag such as --sentinel or -a, and several are separated by commas without spaces")
+		}
+		if _, err := os.Stat(flags.Arg(0)); err != nil && flags.Lookup("set") != nil && strings.Contains(flags.Arg(0), "=") && !hasTypographicDash(flags.Arg(0)) {
+			return "", errors.New("unexpected argument; put --set before each KEY=VALUE")
 		}
 		if hasTypographicDash(flags.Arg(0)) {
 			return "", fmt.Errorf("%q begins with a typographic dash; type -- instead", flags.Arg(0))

@@ -8,11 +8,13 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"strings"
 
 	"holdfast/cmd/holdfast/internal/daemon"
 	"holdfast/config"
 	"holdfast/doctor"
+	"holdfast/internal/configkey"
 	"holdfast/vip"
 )
 
@@ -40,20 +42,47 @@ func configAction(flags *flag.FlagSet, next func(context.Context, configInput, s
 	singleFlag(flags, &in.flags.Listen, "listen", "`address` that clients connect to (default $HOLDFAST_LISTEN, or 0.0.0.0:6379)")
 	singleFlag(flags, &in.flags.Health, "health", "`address` for probes, metrics and the status page, or off (default $HOLDFAST_HEALTH, or "+config.Default().Health.Address+")")
 	singleFlag(flags, &in.flags.SentinelListen, "sentinel-listen", "add a Sentinel endpoint at this `address`, for clients that are configured for Sentinel (default $HOLDFAST_SENTINEL_LISTEN)")
+	flags.Func("set", "set any key of the configuration, as `KEY=VALUE`, such as failover.on_crash=request or acknowledge=1; overrides the file and variables; may be repeated", func(setting string) error {
+		key, value, ok := strings.Cut(setting, "=")
+		if !ok || key == "" || strings.HasPrefix(key, "--") {
+			return errors.New("write KEY=VALUE without spaces, as in --set failover.on_crash=request")
+		}
+		in.flags.Set = in.flags.Set.With(key, value)
+		return nil
+	})
 	return func(ctx context.Context, file string, out streams) int {
 		if file != "" && in.file != "" {
 			fmt.Fprintln(out.err, "holdfast: two configuration files given; use either FILE or -c FILE")
 			return exitUsage
 		}
-		if _, err := os.Stat(file); file != "" && err != nil && in.flags.Sentinels != "" {
+		if _, err := os.Stat(file); file != "" && err != nil && in.hasFlag("sentinel.addresses") {
 			fmt.Fprintf(out.err, "holdfast: unexpected argument %q, which is not a configuration file; separate several Sentinels with commas and no spaces\n", file)
 			return exitUsage
 		}
-		if in.file = cmp.Or(file, in.file); in.file == "" && in.flags.Sentinels == "" && in.flags.Master == "" {
+		if in.file = cmp.Or(file, in.file); in.file == "" && !in.namesCluster() {
 			in.file = implicitConfigFile()
 		}
 		return next(ctx, in, out)
 	}
+}
+
+// isSet reports whether a flag or variable sets key, such as failover.on_crash or
+// listeners[0].acknowledge. It does not look into the file or a Sentinel's URL.
+func (in configInput) isSet(key string) bool {
+	return in.hasFlag(key) || slices.ContainsFunc(configkey.Variables(key), func(name string) bool { return os.Getenv(name) != "" })
+}
+
+// hasFlag reports whether a flag sets key.
+func (in configInput) hasFlag(key string) bool {
+	return in.flags.Set.Has(key) || map[string]string{
+		"sentinel.addresses": in.flags.Sentinels, "health.address": in.flags.Health,
+		configkey.Listener + "master": in.flags.Master, configkey.Listener + "address": in.flags.Listen,
+	}[key] != ""
+}
+
+// namesCluster reports whether a flag names the Sentinels or the master.
+func (in configInput) namesCluster() bool {
+	return in.hasFlag("sentinel.addresses") || in.hasFlag(configkey.Listener+"master")
 }
 
 // singleFlag defines a string flag that may be given only once.
@@ -105,7 +134,7 @@ func printConfigErrors(file string, err error, out streams) {
 
 // source describes where the configuration comes from, for use in messages.
 func (in configInput) source() string {
-	if in.file == "" && (in.flags.Sentinels != "" || in.flags.Master != "") {
+	if in.file == "" && in.namesCluster() {
 		return "the command line"
 	}
 	return cmp.Or(in.file, "the environment")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"flag"
 	"io"
 	"path/filepath"
@@ -23,17 +24,23 @@ func TestRunCheckAndDoctorTakeTheSameArguments(t *testing.T) {
 	inFile, onlyFlags := "cannot load the configuration from "+file, `"127.0.0.1:26379" is a duplicate of sentinel.addresses[0]; remove one (--sentinel)`
 	for args, want := range map[string]string{
 		"FILE": inFile, "-c FILE": inFile, "--config FILE": inFile, "--config=FILE": inFile, "--listen 7000": inFile, "--health=off": inFile,
-		"--sentinel 127.0.0.1 --sentinels 26379 --master m": onlyFlags,
-		"--sentinel 127.0.0.1, 127.0.0.2":                   "separate several Sentinels with commas",
-		"--master a --master b":                             "given twice",
-		"--master m":                                        "in --sentinel or in HOLDFAST_SENTINELS",
-		"--sentinel 127.0.0.1 --master --listen=1":          "value is missing",
-		"--sentinel --master=m":                             "value is missing",
-		"--password hunter2":                                "HOLDFAST_REDIS_PASSWORD",
-		"redis+sentinel://:hunter2@127.0.0.1/m":             "a URL belongs after",
-		"--sentinel 127.0.0.1 redis://:hunter2@127.0.0.2":   "a URL belongs after",
-		"-c FILE FILE":                                      "two configuration files",
-		"—master m":                                         "typographic dash",
+		"--sentinel 127.0.0.1 --sentinels 26379 --master m":       onlyFlags,
+		"--sentinel 127.0.0.1, 127.0.0.2":                         "separate several Sentinels with commas",
+		"--master a --master b":                                   "given twice",
+		"--master m":                                              "in --sentinel or in HOLDFAST_SENTINELS",
+		"--sentinel 127.0.0.1 --master --listen=1":                "value is missing",
+		"--sentinel --master=m":                                   "value is missing",
+		"--password hunter2":                                      "HOLDFAST_REDIS_PASSWORD",
+		"redis+sentinel://:hunter2@127.0.0.1/m":                   "a URL belongs after",
+		"--sentinel 127.0.0.1 redis://:hunter2@127.0.0.2":         "a URL belongs after",
+		"--set sentinel.addresses=127.0.0.1,26379 --set master=m": `is a duplicate of sentinel.addresses[0]; remove one (--set)`,
+		"--set log.level=debug":                                   inFile,
+		"--set redis.password hunter2":                            "write KEY=VALUE",
+		"--set redis.password:hunter2":                            "write KEY=VALUE",
+		"--set --master=m":                                        "write KEY=VALUE",
+		"--set log.level=info redis.password=hunter2":             "put --set before each",
+		"-c FILE FILE":                                            "two configuration files",
+		"—master m":                                               "typographic dash",
 	} {
 		lines := []string{"run " + args, "check " + args, "doctor " + args}
 		if strings.Contains(args, "://") || want == "typographic dash" {
@@ -63,6 +70,49 @@ func TestVariablesReplaceTheDefaultFile(t *testing.T) {
 	t.Setenv("HOLDFAST_SENTINELS", "redis+sentinel://127.0.0.1:1/m")
 	if code, out, errOut := runCLI(t, "check"); code != exitOK || !strings.Contains(out, "the environment") {
 		t.Errorf("exit code %d\n%s%s", code, out, errOut)
+	}
+}
+
+func TestIsSet(t *testing.T) {
+	t.Setenv("HOLDFAST_LISTEN_MAX_WAIT", "2s")
+	t.Setenv("HOLDFAST_SENTINEL_TLS", "true")
+	t.Setenv("HOLDFAST_LOG_LEVEL", "")
+	var in configInput
+	c := command{defineFlags: func(flags *flag.FlagSet) action {
+		return configAction(flags, func(_ context.Context, parsed configInput, _ streams) int {
+			in = parsed
+			return exitOK
+		})
+	}}
+	c.run(t.Context(), strings.Fields("--listen 1 --set Failover.onCrash=wait --set acknowledge=1 --set redis.password=p --set redis.tls=on"), streams{io.Discard, io.Discard})
+	for key, want := range map[string]bool{
+		"listeners[0].address": true, "failover.on_crash": true, "listeners[0].acknowledge": true, "redis.password": true,
+		"redis.tls.enabled": true, "sentinel.tls.enabled": true, "listeners[0].max_wait": true,
+		"listeners[0].redis.password": false, "listeners[0].master": false, "hold.max_wait": false, "log.level": false, "listeners[1].acknowledge": false,
+	} {
+		if in.isSet(key) != want {
+			t.Errorf("isSet(%q) = %v", key, !want)
+		}
+	}
+}
+
+func TestSetSurvivesAReload(t *testing.T) {
+	c := startCluster(t, redistest.Options{Password: "of-redis"})
+	addr, health := freeAddr(t), freeAddr(t)
+	h := startReady(t, rig.Options{HealthAddr: health, Env: []string{"HOLDFAST_LISTEN_PASSWORD=overridden"}, Args: []string{
+		"--set", "sentinel.addresses=" + c.SentinelAddrs()[0], "--set", "master=" + c.MasterName(), "--set", "address=" + addr,
+		"--set", "health.address=" + health, "--set", "redis.password=of-redis", "--set", "password=of-clients",
+	}})
+	if code, out, errOut := runCLI(t, "reload", "-a", health); code != exitOK {
+		t.Fatalf("reload: exit code %d\n%s%s", code, out, errOut)
+	}
+	for password, want := range map[string]string{"overridden": "-WRONGPASS", "of-clients": "*"} {
+		if reply := firstReply(t, addr, "HELLO 2 AUTH default "+password); !strings.HasPrefix(reply, want) {
+			t.Errorf("login with %s: got %q", password, reply)
+		}
+	}
+	if strings.Contains(h.Log(), "of-clients") || strings.Contains(h.Log(), "of-redis") {
+		t.Error("the log contains a password")
 	}
 }
 

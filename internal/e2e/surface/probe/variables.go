@@ -5,6 +5,7 @@ import (
 	"log"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 
 	"holdfast/config"
@@ -16,6 +17,13 @@ func listVariables(candidates []string) {
 	if err := os.WriteFile(file, []byte("secret"), 0o600); err != nil {
 		log.Fatal(err)
 	}
+	// Most names are derived from the keys, so the source does not contain them.
+	_, _ = config.Parse(nil, func(name string) string {
+		if !slices.Contains(candidates, name) {
+			candidates = append(candidates, name)
+		}
+		return ""
+	})
 	minimal := []string{"HOLDFAST_SENTINELS=192.0.2.1:1", "HOLDFAST_MASTER=m"}
 	// User names and HOLDFAST_TRUST are rejected without a password.
 	withLogins := append([]string{"HOLDFAST_SENTINEL_PASSWORD=p", "HOLDFAST_REDIS_PASSWORD=p"}, minimal...)
