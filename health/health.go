@@ -134,6 +134,7 @@ type Server struct {
 	limiter        connLimiter
 	troubleHistory doctor.History
 	statsHistory   history
+	services       services
 
 	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
 

@@ -26,6 +26,13 @@ func (s *Server) snapshot() doctor.Snapshot {
 	}
 }
 
+// troubles returns the troubles of snap, and records when they began and which masters are served.
+func (s *Server) troubles(snap doctor.Snapshot) []doctor.Trouble {
+	troubles := s.troubleHistory.SetSince(snap.Now, snap.Troubles())
+	s.services.record(snap, troubles)
+	return troubles
+}
+
 // troubleCheckInterval is how often LogTroubles checks for troubles.
 const troubleCheckInterval = time.Second
 
@@ -35,7 +42,7 @@ func (s *Server) LogTroubles(ctx context.Context) {
 	defer ticker.Stop()
 	for {
 		snap := s.snapshot()
-		s.troubleHistory.Log(snap.Now, s.troubleHistory.SetSince(snap.Now, snap.Troubles()), s.log)
+		s.troubleHistory.Log(snap.Now, s.troubles(snap), s.log)
 		select {
 		case <-ctx.Done():
 			return
@@ -81,11 +88,19 @@ func (st *Status) needsAttention() bool {
 
 // readyzHandler responds with 200 while clients can be served, followed by any exceptions.
 // Otherwise it responds with 503 and the reasons, one per line. ?master=NAME restricts the check to
-// one master.
+// one master. ?allow=waiting also accepts an outage that clients should wait for.
 func (s *Server) readyzHandler() http.HandlerFunc {
 	status := &throttled[*Status]{compute: s.status}
+	statusAllowingWaits := &throttled[*Status]{compute: s.statusAllowingWaits}
 	return func(w http.ResponseWriter, r *http.Request) {
-		status.get().readiness(r.URL.Query().Get("master")).write(w)
+		switch query := r.URL.Query(); query.Get("allow") {
+		case "":
+			status.get().readiness(query.Get("master")).write(w)
+		case "waiting":
+			statusAllowingWaits.get().readiness(query.Get("master")).write(w)
+		default:
+			textResponse(http.StatusBadRequest, fmt.Sprintf("allow=%q is invalid; write allow=waiting", query.Get("allow"))).write(w)
+		}
 	}
 }
 
@@ -103,7 +118,7 @@ func (st *Status) readiness(master string) response {
 	}
 	body := "ready"
 	for _, t := range st.Troubles {
-		if t.Concerns(master) && (t.ID == "clients-unattached" || t.Unready) {
+		if t.Concerns(master) && (t.ID == "clients-unattached" || t.Unready || makesCommandsWait(t)) {
 			body += "\nbut " + t.Text
 		}
 	}

@@ -125,7 +125,7 @@ func (s *Server) status() *Status {
 		st.Sentinels[i].Masters = nonNil(sn.Masters)
 	}
 	st.Proxy.Bounds = nonNil(st.Proxy.Bounds)
-	st.Troubles = nonNil(s.troubleHistory.SetSince(now, snap.Troubles()))
+	st.Troubles = nonNil(s.troubles(snap))
 	st.NotReady = nonNil(st.notReadyReasons(""))
 	st.Ready = st.servesAnyMaster()
 	return st

@@ -8,7 +8,7 @@ import (
 )
 
 // Detection describes how far the Sentinels are in detecting that the master is down. It is for
-// display only; no decision depends on it.
+// the status and readiness; no decision of the Machine depends on it.
 type Detection struct {
 	Agreed    bool          // a quorum of Sentinels considers the master down
 	Hearing   int           // Sentinels that still get replies from the master
