@@ -45,11 +45,11 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 3
           readinessProbe:
-            httpGet: {path: /readyz, port: health}
-            periodSeconds: 2
-            # Stay ready during a failover, while commands wait for the new master. They wait up to
-            # hold.max_wait, which is 45 s with Sentinel's default down-after-milliseconds.
-            failureThreshold: 25
+            # Also passes during a failover, while commands wait for the new master.
+            httpGet: {path: "/readyz?allow=waiting", port: health}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 3
           lifecycle:
             preStop:
               # Keep accepting connections until Kubernetes has removed this pod from the Service.

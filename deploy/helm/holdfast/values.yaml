@@ -13,7 +13,8 @@ sentinel:
     existingSecret: ""
     existingSecretPasswordKey: redis-password
 
-# The login with which holdfast asks Redis nodes for their role.
+# The login for holdfast's own commands to Redis, unless config.redis.admin is set
+# (docs/kubernetes.md#values).
 auth:
   username: ""
   existingSecret: ""
@@ -52,10 +53,12 @@ clients:
 
 # Other keys of a listener in config.example.yaml, such as {mode: dedicated, acknowledge: 1}.
 # Those that limit access also apply to the replica port; networks and proxy_protocol also to the
-# Sentinel endpoint.
+# Sentinel endpoint. With reads: replicas, consistency defaults to strong, because an application's
+# connections go to different pods.
 listener: {}
 
-# A second port that only replicas serve (docs/replicas.md).
+# A second port that only replicas serve (docs/replicas.md). Its reads can miss recent writes, and
+# two pods may use different replicas.
 replicaPort:
   enabled: false
   # Other keys of this listener, such as {max_lag: 5s}.

@@ -26,11 +26,7 @@ func TestEveryVariantLintsAndConfiguresHoldfast(t *testing.T) {
 		if sleep < 5 || time.Duration(grace-sleep)*time.Second <= time.Duration(cfg.Drain.Timeout) {
 			t.Errorf("%s: the pod sleeps for %d s and drains for %v, and is killed after %d s", values, sleep, cfg.Drain.Timeout, grace)
 		}
-		probe := at(pod, "containers 0 readinessProbe")
-		tolerated := time.Duration(at(probe, "periodSeconds").(int)*(at(probe, "failureThreshold").(int)-1)) * time.Second
-		if wait := cfg.Hold.Wait(30 * time.Second); tolerated < wait {
-			t.Errorf("%s: the probe tolerates %v, but clients are held for %v", values, tolerated, wait)
-		}
+		equal(t, values+": readiness probe", at(pod, "containers 0 readinessProbe httpGet path"), "/readyz?allow=waiting")
 	}
 }
 
@@ -62,6 +58,32 @@ func TestValuesReachHoldfast(t *testing.T) {
 	cfg = render(t, twoValues, "--set=auth.existingSecret=redis,listener.trust=true,replicaPort.enabled=true,replicaPort.listener.trust=false,tls.enabled=true,tls.sentinel=false").config(t)
 	equal(t, "trust", []bool{cfg.Listeners[0].Trust, cfg.Listeners[1].Trust}, "[true false]")
 	equal(t, "TLS only to Redis", []bool{cfg.Redis.TLS.Enabled, cfg.Sentinel.TLS.Enabled}, "[true false]")
+}
+
+func TestReplicaReadsAreStrongUnlessChosen(t *testing.T) {
+	for values, want := range map[string]string{
+		"listener.reads=replicas":                               "[strong session]",
+		"listener.reads=replicas,replicaCount=1":                "[strong session]",
+		"listener.reads=replicas,listener.consistency=session":  "[session session]",
+		"listener.reads=replicas,listener.consistency=eventual": "[eventual session]",
+		"listener.reads=master,listener.acknowledge=1":          "[session session]",
+	} {
+		listeners := render(t, twoValues, "--set=replicaPort.enabled=true,sentinelEndpoint.enabled=true,"+values).config(t).Listeners
+		equal(t, values, []config.Consistency{listeners[0].Consistency, listeners[1].Consistency}, want)
+	}
+}
+
+// The values are those in docs/kubernetes.md.
+func TestAdminPasswordComesFromSecret(t *testing.T) {
+	_, values, _ := strings.Cut(readFile(t, "../../../docs/kubernetes.md"), "```yaml\nconfig:")
+	values, _, _ = strings.Cut(values, "```")
+	all := render(t, twoValues, "--set=auth.existingSecret=redis", "--values="+writeFile(t, t.TempDir()+"/values.yaml", "config:"+values))
+	for _, pod := range []any{all.pod(t), at(all.find(t, "Pod"), "spec")} {
+		cfg, err := config.Parse([]byte(all.mount(t, pod)), func(string) string { return "" })
+		check(t, err)
+		equal(t, "admin login", cfg.Redis.Admin.Username+" "+string(cfg.Redis.Admin.Password), "holdfast redis-admin/password")
+		equal(t, "Redis password", string(cfg.Redis.Password), "redis/redis-password")
+	}
 }
 
 func TestMasterNamesStayUnchanged(t *testing.T) {
@@ -116,6 +138,8 @@ func TestBadValuesAreNamed(t *testing.T) {
 		"replicaCount=null":                         "replicaCount",
 		"auth.password=a":                           "password",
 		"config.hold.max_wiat=1s":                   "max_wiat",
+		"config.redis.admin.pasword=a":              "pasword",
+		"config.redis.admin=a":                      "admin",
 		"config.drain.timeout=soon":                 "timeout",
 		"listener.mode=fast":                        "mode",
 		"listener.address=:1":                       "listener.address is already set",

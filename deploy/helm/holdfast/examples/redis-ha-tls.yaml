@@ -1,9 +1,17 @@
 # For the chart redis-ha (DandyDeveloper), installed as release "redis" with these values:
 #
 #   auth: true
-#   redis: {port: 0, tlsPort: 6385, tlsReplication: true}
-#   sentinel: {port: 0, tlsPort: 26385, tlsReplication: true, auth: true}
+#   redisPassword: ...
+#   redis:
+#     port: 0
+#     tlsPort: 6385
+#     tlsReplication: true
+#     envFrom: [{secretRef: {name: redis-redis-ha-sentinel}}]
+#   sentinel: {port: 0, tlsPort: 26385, tlsReplication: true, auth: true, password: ..., authKey: SENTINELAUTH}
 #   tls: {secretName: redis-tls}
+#
+# envFrom and authKey give its redis container the variable SENTINELAUTH. Without that, its stop
+# hook cannot log in to Sentinel, and starts no failover.
 sentinel:
   addresses:
     - redis-redis-ha-announce-0:26385
@@ -12,7 +20,7 @@ sentinel:
   masterSet: mymaster
   auth:
     existingSecret: redis-redis-ha-sentinel
-    existingSecretPasswordKey: sentinel-password
+    existingSecretPasswordKey: SENTINELAUTH
 
 auth:
   existingSecret: redis-redis-ha

@@ -11,10 +11,10 @@ sentinel:
     - redis-redis-ha-announce-2:26379
   # Its redis.masterGroupName.
   masterSet: mymaster
-  # With its sentinel.auth=true:
+  # With its sentinel.auth=true, and authKey and envFrom as in redis-ha-tls.yaml:
   #auth:
   #  existingSecret: redis-redis-ha-sentinel
-  #  existingSecretPasswordKey: sentinel-password
+  #  existingSecretPasswordKey: SENTINELAUTH
 
 # Remove this with its default, auth=false.
 auth:

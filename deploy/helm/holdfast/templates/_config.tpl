@@ -144,6 +144,10 @@ client_ca_file: /secrets/client-tls/{{ . }}
     {{- $_ := set $listener "tls" (include "holdfast.clientTLS" $v.clients.tls | fromYaml) -}}
   {{- end -}}
   {{- include "holdfast.addKeys" (list $listener $keys $path) -}}
+  {{- /* session covers only the writes through one pod. Even with replicaCount 1, an update runs two. */ -}}
+  {{- if and (eq $role "master") (eq (toString $listener.reads) "replicas") (not $listener.consistency) -}}
+    {{- $_ := set $listener "consistency" "strong" -}}
+  {{- end -}}
   {{- /* Without announce, the Sentinel endpoint would name a pod. The test pod also connects to this address. */ -}}
   {{- if not $listener.announce -}}
     {{- $_ := set $listener "announce" (printf "%s:%v" (include "holdfast.host" $) (get $v.service.ports $name)) -}}

@@ -3,14 +3,6 @@
 {{- $config := fromYaml $text -}}
 {{- $selector := include "holdfast.selector" . | fromYaml -}}
 
-{{- /* 45 s is hold.max_wait with Sentinel's default down-after-milliseconds. */ -}}
-{{- $wait := 45 -}}
-{{- range append $config.listeners ($config.hold | default dict) -}}
-  {{- if and .max_wait (ne (toString .max_wait) "auto") -}}
-    {{- $wait = max $wait (include "holdfast.seconds" .max_wait) -}}
-  {{- end -}}
-{{- end -}}
-
 {{- $affinity := $v.affinity | default dict | deepCopy -}}
 {{- if and $v.podAntiAffinityPreset (not (hasKey $affinity "podAntiAffinity")) -}}
   {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) -}}
@@ -58,10 +50,11 @@ spec:
             httpGet: {path: /healthz, port: health}
             timeoutSeconds: 3
           readinessProbe:
-            httpGet: {path: /readyz, port: health}
-            periodSeconds: 2
-            # Stay ready for as long as commands wait for a new master.
-            failureThreshold: {{ add (div $wait 2) 3 }}
+            # Also passes during a failover, while commands wait for the new master.
+            httpGet: {path: "/readyz?allow=waiting", port: health}
+            periodSeconds: 1
+            timeoutSeconds: 3
+            failureThreshold: 3
           {{- if $v.preStopSleepSeconds }}
           lifecycle:
             preStop:
