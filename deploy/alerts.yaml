@@ -244,6 +244,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A node is still a master although the Sentinels have had time to make it a replica"
+      - alert: HoldfastPersistenceDiffers
+        expr: holdfast_trouble{id="persistence-differs"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A replica that can be promoted keeps less on disk than its master"
       - alert: HoldfastPromotionForbidden
         expr: holdfast_trouble{id="promotion-forbidden"} > 0
         for: 5m

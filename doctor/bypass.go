@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,8 @@ type nodeSockets struct {
 	// bind is nil if it is unknown, or if a port mapping leads to the node, so that its addresses are
 	// not the machine's.
 	bind []string
+
+	clientsErr, bindErr error // why the node has not told
 }
 
 // checkBypass reports a Redis node that answers on a virtual address itself.
@@ -42,8 +45,12 @@ func (p *NodePoller) checkBypass(ctx context.Context, l *troubleList, cfg *confi
 		return
 	}
 	sockets, err := p.querySockets(ctx, n)
+	if n.wasQueried() {
+		l.skipped.addError(n, aboutBypass, "CLIENT LIST", cmp.Or(err, sockets.clientsErr))
+		l.skipped.addError(n, aboutBypass, "CONFIG GET", sockets.bindErr)
+	}
 	if err != nil {
-		return // reported as an unreachable node
+		return
 	}
 	machine := localaddr.Read()
 	isLocal := localaddr.IsLocal(sockets.addr.Addr())
@@ -85,8 +92,9 @@ func (p *NodePoller) querySockets(ctx context.Context, n Node) (s nodeSockets, e
 		if err != nil {
 			return err
 		}
-		s.clients, _ = replies[0].Text()
-		settings, _ := nodeinfo.ReadConfig(replies[1])
+		s.clients, s.clientsErr = replies[0].Text()
+		settings, err := nodeinfo.ReadConfig(replies[1])
+		s.bindErr = err
 		if bind, ok := settings["bind"]; ok && strings.Contains(s.clients, fmt.Sprintf(" addr=%s laddr=%s ", c.LocalAddr(), s.addr)) {
 			if s.bind = strings.Fields(bind); len(s.bind) == 0 {
 				s.bind = []string{"*", "-::*"} // the default, which Redis 6.2 shows as ""

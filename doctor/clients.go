@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 
+	"holdfast/config"
 	"holdfast/internal/plural"
 )
 
@@ -59,9 +60,21 @@ func (s Snapshot) checkListeners(l *troubleList) {
 		switch {
 		case listener.Bound || s.Proxy.Draining:
 		case listener.Error != "":
-			l.add("listener-unbound", listener.Master, listener.Address, "listener %s is not bound: %s", listener.Address, listener.Error).withCommand("ss -ltnp").markUnready()
+			addUnbound(l, listener.Master, listener.Address, listener.Role, listener.Error).markUnready()
 		default:
 			l.add("listener-unbound", listener.Master, listener.Address, "listener %s is not bound yet", listener.Address).markUnready()
 		}
 	}
+}
+
+func addUnbound(l *troubleList, master, address string, role config.Role, reason string) *Trouble {
+	return l.add("listener-unbound", master, address, "listener %s is not bound: %s; free the address, or choose another with %s", address, reason, addressSettings(role)).withCommand("ss -ltnp")
+}
+
+// addressSettings names the ways to set the address of a listener.
+func addressSettings(role config.Role) string {
+	if role == config.RoleSentinel {
+		return "--sentinel-listen, HOLDFAST_SENTINEL_LISTEN or listeners[].address"
+	}
+	return "--listen, HOLDFAST_LISTEN or listeners[].address"
 }

@@ -86,7 +86,7 @@ func TestHealthyDeploymentHasNoTroubles(t *testing.T) {
 		t.Error(Format(troubles))
 	}
 	d.cfg.Redis.Login = config.Login{} // clients authenticate themselves
-	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) != 1 || troubles[0].ID != "master-unproven" {
+	if troubles := Examine(t.Context(), d.cfg, false); len(troubles) != 2 || troubles[0].ID != "checks-skipped" || troubles[1].ID != "master-unproven" {
 		t.Error(Format(troubles))
 	}
 }
@@ -235,7 +235,7 @@ func TestWrongSentinelAnnouncePortIsReported(t *testing.T) {
 // The Sentinels can monitor the nodes but cannot promote them.
 func TestForbiddenPromotionIsReported(t *testing.T) {
 	t.Parallel()
-	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", "SLAVEOF", "HIDDEN"}})
+	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", "SLAVEOF", ""}})
 	d.waitForTroubles("promotion-forbidden SLAVEOF")
 
 	d = deploy(t, redistest.Options{Replicas: 1, Sentinels: 1})

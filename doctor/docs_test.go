@@ -128,7 +128,7 @@ func alertName(id ID) string {
 }
 
 // doctorOnlyIDs are the troubles that a running holdfast never reports, so no alert could fire.
-var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certificate-mismatch", "listener-failed", "request-forbidden", "sentinel-is-holdfast", "vip-bypassed"}
+var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certificate-mismatch", "checks-skipped", "listener-failed", "request-forbidden", "sentinel-is-holdfast", "vip-bypassed"}
 
 // alertingIDs returns the sorted IDs of the warning and critical troubles of a running holdfast.
 func alertingIDs() []ID {

@@ -10,7 +10,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
-	"holdfast/node"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -21,6 +20,12 @@ import (
 // does not, Examine also checks the host's requirements. It returns within a few seconds even if no
 // server responds.
 func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
+	return examine(ctx, cfg, running, nil)
+}
+
+// examine is Examine. taken lists the listeners' addresses that a program other than the running
+// holdfast has.
+func examine(ctx context.Context, cfg *config.Config, running bool, taken []string) []Trouble {
 	l := &troubleList{}
 	if !running {
 		checkHost(l, cfg)
@@ -30,7 +35,8 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	failover.DemoteOldMaster, failover.OnCrash = false, config.OnCrashWait
 	group := sentinel.New(cfg.Sentinel, failover, cfg.Masters(), cfg.Redis.TLS, zerolog.Nop())
 	for _, listener := range cfg.Listeners {
-		if !l.has("listener-unbound", listener.Address) { // do not register an address that is in use as holdfast's own: the Redis node itself may be listening there
+		// An address that is in use is not holdfast's own: the Redis node itself may be listening there.
+		if !l.has("listener-unbound", listener.Address) && !slices.Contains(taken, listener.Address) {
 			group.AddListenAddress(listener.Address)
 		}
 	}
@@ -64,6 +70,7 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	for _, m := range s.Sentinel.Masters {
 		checkSentinelCommands(ctx, l, &announcedCfg, s.Sentinel, m.View.Name)
 		s.checkDetectionTime(l, m)
+		l.skipped = append(l.skipped, s.skippedFor(m)...)
 	}
 	for _, n := range s.Nodes {
 		poller.checkNodeACL(ctx, l, n)
@@ -74,7 +81,9 @@ func Examine(ctx context.Context, cfg *config.Config, running bool) []Trouble {
 	}
 	// The remedies for a Sentinel do not apply to an endpoint.
 	others := slices.DeleteFunc(s.Troubles(), func(t Trouble) bool { return l.has("sentinel-is-holdfast", t.About) })
-	return sortBySeverity(append(l.troubles, others...))
+	l.troubles = append(l.troubles, others...)
+	l.skipped.report(l)
+	return sortBySeverity(l.troubles)
 }
 
 // idleProxyStats returns the statistics of a proxy that has bound all its listeners and has no
@@ -133,37 +142,6 @@ func discoveryDone(s sentinel.Stats) bool {
 	return len(s.Sentinels) > 0
 }
 
-// checkNodeACL checks that the user with which Sentinels log in to n may promote and demote it. It
-// needs ACL DRYRUN, from Redis 7.
-func (p *NodePoller) checkNodeACL(ctx context.Context, l *troubleList, n Node) {
-	_ = p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
-		reply, err := c.Do("CLIENT", "LIST")
-		if err != nil {
-			return err
-		}
-		clients, err := reply.Text()
-		for client := range strings.Lines(clients) {
-			_, user, hasUser := strings.Cut(client, " user=")
-			if !hasUser || !strings.Contains(client, " name=sentinel-") {
-				continue
-			}
-			user, _, _ = strings.Cut(user, " ")
-			for _, command := range [][]string{{"SLAVEOF", "NO", "ONE"}, {"CONFIG", "REWRITE"}, {"CLIENT", "KILL", "TYPE", "normal"}, {"MULTI"}, {"EXEC"}} {
-				reply, err := c.Do(append([]string{"ACL", "DRYRUN", user}, command...)...)
-				if err != nil {
-					return err
-				}
-				if result, err := reply.Text(); err == nil && result != "OK" {
-					addPromotionForbidden(l, n.Master, n.Address, fmt.Sprintf("their ACL user %s may not run %s; grant it that command, and save the change (ACL SAVE, or CONFIG REWRITE without an aclfile)", user, strings.Join(command, " ")))
-					return nil
-				}
-			}
-			return nil
-		}
-		return err
-	})
-}
-
 // Format formats troubles for a terminal, each followed by its suggested command, if any.
 func Format(troubles []Trouble) string {
 	if len(troubles) == 0 {
@@ -171,7 +149,11 @@ func Format(troubles []Trouble) string {
 	}
 	var out strings.Builder
 	for _, t := range troubles {
-		fmt.Fprintf(&out, "%-8s  %s  [%s]\n", t.Severity, t.Text, t.ID)
+		fmt.Fprintf(&out, "%-8s  %s", t.Severity, t.Text)
+		if t.ID != "" { // the first release reports none
+			fmt.Fprintf(&out, "  [%s]", t.ID)
+		}
+		out.WriteString("\n")
 		if t.Command != "" {
 			fmt.Fprintf(&out, "          $ %s\n", t.Command)
 		}

@@ -42,7 +42,7 @@ func checkHost(l *troubleList, cfg *config.Config) {
 		l.add("listener-unbound", master, address, "cannot listen on %s (%s): %v; %s", address, key, node.StripAddrs(err), remedy).withCommand("ss -ltnp")
 	}
 	for _, listener := range cfg.Listeners {
-		checkBindable("listeners[].address", listener.Master, listener.Address)
+		checkBindable(addressSettings(listener.Role), listener.Master, listener.Address)
 	}
 	checkBindable("health.address", "", cfg.Health.Address)
 	if reason := CheckFileLimit(cfg.Limits); reason != "" {

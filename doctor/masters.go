@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/internal/replicalimit"
@@ -33,6 +34,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkReplicas(l, m)
 	s.checkNodes(l, m)
 	s.checkDifferences(l, m)
+	s.checkRenamedCommands(l, m)
 	s.checkOldServers(l, m.View.Name)
 	s.checkUnlistedOldMaster(l, m)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
@@ -82,7 +84,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(text, ": "))
 		trouble.Since, trouble.Unready = m.Unserved, true
 	case m.LoginRefused:
-		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct redis.password or redis.password_file (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."))
+		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct %s (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."), s.ownPasswordKeys())
 	case !v.Proven:
 		l.add("master-unproven", v.Name, v.Master, "master %s: holdfast relies on the Sentinels and cannot check for a network partition, because it could not verify the node's role: %s", v.Name, m.LastProbe)
 	}
@@ -369,8 +371,8 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 		isMaster := n.Address == m.View.Master
 		switch {
 		case n.Refused && !isMaster:
-			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct redis.password or redis.password_file (holdfast rereads the file automatically)",
-				n.Address, name, n.Fault)
+			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct %s (holdfast rereads the file automatically)",
+				n.Address, name, n.Fault, s.ownPasswordKeys())
 		case n.Fault != "" && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isReplacingData(r) }):
 			// checkReplica reports why it does not answer.
 		case n.Fault != "" && !isMaster && !s.justFailedOver(m) && s.sentinelsReach(m, n.Address):
@@ -429,9 +431,7 @@ func (s Snapshot) checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, maste
 			trouble.addText("; give all nodes the same password, and set masterauth to it")
 		}
 	}
-	if len(n.Missing) > 0 {
-		addPromotionForbidden(l, name, n.Address, "rename-command has renamed or disabled "+strings.Join(n.Missing, ", ")+"; undo that, unless the Sentinels have the new name (\"sentinel rename-command\")")
-	}
+	checkDisabledCommands(l, n)
 	if !isMaster && n.Settings["replica-read-only"] == "no" {
 		trouble := l.add("replica-writable", name, n.Address, "replica %s of %s accepts writes, so its data may differ from the master's; set replica-read-only yes", n.Address, name)
 		s.suggestSetting(trouble, m, "replica-read-only", "yes", n.Address)
@@ -444,6 +444,7 @@ func (s Snapshot) checkRoleSwap(l *troubleList, m sentinel.MasterStats, n, maste
 	if isMaster || m.Replicas[i].Priority == 0 {
 		return // the remaining checks apply only to promotable replicas
 	}
+	s.checkPersistence(l, m, n, master)
 	if reason := capacityShortfall(n, master); reason != "" {
 		l.add("replica-smaller", name, n.Address, "replica %s of %s would refuse clients after a failover to it: %s", n.Address, name, reason)
 	}
@@ -478,7 +479,10 @@ func capacityShortfall(n, master Node) string {
 	return ""
 }
 
-// addPromotionForbidden reports a node that the Sentinels cannot promote or demote.
-func addPromotionForbidden(l *troubleList, master, addr, reason string) {
-	l.add("promotion-forbidden", master, addr, "the Sentinels cannot promote or demote node %s of %s: %s", addr, master, reason)
+// ownPasswordKeys names the keys that hold the password for holdfast's own commands.
+func (s Snapshot) ownPasswordKeys() string {
+	if s.Config != nil && s.Config.Redis.Admin != (config.Login{}) {
+		return "redis.admin.password or redis.admin.password_file"
+	}
+	return "redis.password or redis.password_file"
 }

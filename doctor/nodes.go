@@ -49,13 +49,14 @@ type Node struct {
 	Version node.Version // zero if unknown
 	Modules []string     // names of the loaded modules, sorted; nil if unknown
 
-	copies      fullCopies
-	ackRefusals []ackRefusal
-	timedOut    bool // the poll got no reply in time
+	copies         fullCopies
+	ackRefusals    []ackRefusal
+	timedOut       bool     // the poll got no reply in time
+	renamed        []string // those of Missing that may exist under another name
+	unrestricted   []string // users that may run every command
+	noneRestricted bool     // all users are among them
+	skipped        skippedChecks
 }
-
-// promotionCommands are the commands that a Sentinel uses to promote or demote a node.
-var promotionCommands = []string{"MULTI", "SLAVEOF", "CONFIG", "CLIENT", "EXEC"}
 
 // polledSettings are read with CONFIG GET. They determine what survives a restart, how the node
 // logs in to its master, when it would refuse writes or clients as a master, what only local
@@ -151,18 +152,26 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 			return err
 		}
 		_, err := c.Do("PING")
-		n.PingError = writeRefusal(err)
+		if n.PingError = writeRefusal(err); n.PingError == "" {
+			n.skip(aboutPing, "PING", err)
+		}
 		if checkWrites {
-			_, err = c.Do("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not an error
-			n.NoWrites = writeRefusal(err)
+			_, err = c.Do("SETRANGE", "holdfast", "0", "") // may time out during CLIENT PAUSE, which is not a fault
+			// Redis checks the key's type only once it has accepted the write.
+			if n.NoWrites = writeRefusal(err); n.NoWrites == "" && err != nil && !strings.HasPrefix(err.Error(), "WRONGTYPE") {
+				n.skip(aboutWrites, `SETRANGE holdfast 0 ""`, err)
+			}
 		}
 		return nil
 	})
 	if err != nil {
 		n.Fault, n.timedOut = err.Error(), node.IsUnreachable(err)
 		if n.Refused = node.Refused(err) && node.LoginRefused(err); n.Refused && p.logins[name] == (config.Login{}) {
-			return polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login; clients authenticate themselves
+			n = polledNode{Node: Node{Address: addr, Master: name}} // holdfast has no login; clients authenticate themselves
+			n.skipped.add(n.Node, aboutEverything, "", causeNoLogin)
+			return n
 		}
+		n.skip(aboutEverything, "INFO", err)
 	}
 	if n.users == nil && p.authPassthrough[name] && (err == nil || node.Refused(err)) {
 		n.AuthOptional, n.ViaLoopback = p.tryWithoutLogin(ctx, addr)
@@ -174,8 +183,11 @@ func (p *NodePoller) pollNode(ctx context.Context, name, addr string, checkWrite
 	return n
 }
 
-// query reads the node's state, settings, users and commands in one round trip. What holdfast's
-// login may not read stays unknown.
+// skip records a check whose command has failed, if err is not nil.
+func (n *Node) skip(about, command string, err error) { n.skipped.addError(*n, about, command, err) }
+
+// query reads the node's state, settings, users and commands. What holdfast's login may not read
+// stays unknown, and is recorded as skipped.
 func (n *polledNode) query(c *node.Conn) error {
 	others := append(nodeinfo.InfoCommands("modules"), []string{"ACL", "LIST"}, append([]string{"COMMAND", "INFO"}, promotionCommands...))
 	sections := nodeinfo.InfoCommands("memory", "persistence", "clients", "server", "replication", "stats")
@@ -188,20 +200,30 @@ func (n *polledNode) query(c *node.Conn) error {
 	if err != nil && !strings.HasPrefix(err.Error(), "NOPERM") {
 		return err
 	}
+	n.skip(aboutState, "INFO", err)
 	n.info, n.Role, n.Loading, n.Version = info, info.Role, info.Loading, cmp.Or(info.Version, c.Greeting.Version())
 	r := info.Resources
 	n.Clients, n.Unsaved, n.NoConfigFile = r.Clients, r.SaveFailed, r.NoConfigFile
 	n.Overfull, n.EvictsByUse = exceedsMaxmemory(r), evictionByUse(r)
 	n.Modules = nodeinfo.ReadModules(modules)
-	n.Settings, _ = nodeinfo.ReadConfig(replies[len(sections):]...)
+	n.skip(aboutModules, "INFO", modules.Err())
+	n.Settings, err = nodeinfo.ReadConfig(replies[len(sections):]...)
+	n.skip(aboutSettings, "CONFIG GET", err)
 	if aclRules, err := users.Strings(); err == nil {
-		n.users, n.AuthOptional = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules)
+		n.users, n.AuthOptional, n.unrestricted = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules), unrestrictedUsers(aclRules)
+		n.noneRestricted = len(n.unrestricted) == len(aclRules)
+	} else if !n.predatesACL() {
+		n.skip(aboutUsers, "ACL LIST", err)
 	}
-	commandInfo, _ := commands.List()
+	commandInfo, err := commands.List()
+	n.skip(aboutPromotion, "COMMAND INFO", err)
 	for i, command := range commandInfo {
 		if details, _ := command.List(); len(details) == 0 && len(commandInfo) == len(promotionCommands) {
 			n.Missing = append(n.Missing, promotionCommands[i])
 		}
+	}
+	if len(n.Missing) > 0 {
+		n.renamed = findRenamed(c, n.Missing)
 	}
 	return nil
 }
@@ -231,7 +253,7 @@ func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 		addr  string
 		login config.Login
 	}
-	refusals := make(map[attempt]string)
+	refusals := make(map[attempt]error)
 	for i := range nodes {
 		n, master := &nodes[i], nodes[0]
 		for _, other := range nodes {
@@ -240,21 +262,17 @@ func (p *NodePoller) compareLogins(ctx context.Context, nodes []polledNode) {
 			}
 			key := attempt{other.Address, *n.masterauth}
 			if _, known := refusals[key]; !known {
-				refusals[key] = p.masterauthError(ctx, key.addr, key.login)
+				refusals[key] = rights.CheckReplicaLogin(ctx, p.servers, key.addr, key.login, p.timeout)
 			}
-			if n.Estrange = refusals[key]; n.Estrange != "" {
-				n.Stranger = other.Address
+			if err := refusals[key]; node.Refused(err) {
+				n.Estrange, n.Stranger = err.Error(), other.Address
+			} else {
+				n.skip(aboutMasterauth, "AUTH", err)
 			}
 		}
 		n.Unknown = differingUsers(*n, master)
+		if n.users != nil && master.users != nil && versionsDiffer(n.Node, master.Node) {
+			n.skipped.add(n.Node, aboutUserRights, "", causeVersions)
+		}
 	}
-}
-
-// masterauthError logs in to a node as a replica would. It returns why the login was rejected, or
-// "".
-func (p *NodePoller) masterauthError(ctx context.Context, addr string, login config.Login) string {
-	if err := rights.CheckReplicaLogin(ctx, p.servers, addr, login, p.timeout); node.Refused(err) {
-		return err.Error()
-	}
-	return ""
 }

@@ -53,6 +53,9 @@ func (s Snapshot) suggestSaved(t *Trouble, m sentinel.MasterStats, addrs []strin
 	cli := s.nodeCLI(m)
 	var steps []shellText
 	for _, addr := range addrs {
+		if slices.Contains(s.findNode(addr).Missing, "CONFIG") {
+			return // the command would fail
+		}
 		if s.findNode(addr).NoConfigFile {
 			t.addText("; %s has no configuration file, so after CONFIG SET also change the arguments that it is started with", addr)
 			return

@@ -157,6 +157,9 @@ var remedyCases = []remedyCase{
 			d.crash(d.Nodes[0])
 			d.expectReply(d.Nodes[:1], "kept", "GET", "key")
 		}},
+	{id: "persistence-differs", substr: "appendonly",
+		cause: func(d *deployment) { d.saveSetting(d.Nodes[2:], "appendonly", "yes") }, // leaves one replica without it
+		check: crashAndGet(1, "appendonly", "yes")},
 	{id: "replica-writable", substr: "replica-read-only",
 		cause: func(d *deployment) { d.saveSetting(d.Nodes[1:2], "replica-read-only", "no") },
 		check: crashAndGet(1, "replica-read-only", "yes")},

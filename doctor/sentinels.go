@@ -67,21 +67,31 @@ func (s Snapshot) checkUnmonitoredMasters(l *troubleList) map[string]bool {
 	for _, m := range s.Sentinel.Masters {
 		name := m.View.Name
 		var addrs []string
+		var known string
 		for _, sn := range s.Sentinel.Sentinels {
 			if sn.Connected && slices.ContainsFunc(sn.Masters, func(r sentinel.Report) bool { return r.Name == name }) {
-				addrs = append(addrs, sn.Address)
+				addrs, known = append(addrs, sn.Address), cmp.Or(known, monitoredNames(sn))
 			}
 		}
 		if len(addrs) > 1 && len(s.masterReports(name)) == 0 {
 			unmonitored[name] = true
-			l.add("sentinel-no-master", name, "", "Sentinels %s do not monitor a master named %q; "+unmonitoredRemedy, strings.Join(addrs, ", "), name).
+			l.add("sentinel-no-master", name, "", "Sentinels %s do not monitor a master named %q%s; "+unmonitoredRemedy, strings.Join(addrs, ", "), name, known).
 				withCommand("%s SENTINEL MASTERS", s.sentinelCLI().at(addrs[0]))
 		}
 	}
 	return unmonitored
 }
 
-const unmonitoredRemedy = `correct listeners[].master if it is misspelt (SENTINEL MASTERS lists the names), or add "sentinel monitor" to sentinel.conf`
+// monitoredNames returns the masters that sn monitors instead, for the middle of a sentence, or "" if
+// they are unknown. The error for an unknown master lists them.
+func monitoredNames(sn sentinel.SentinelStats) string {
+	if _, names, found := strings.Cut(sn.Error, "(this Sentinel monitors "); found {
+		return " (" + sn.Address + " monitors " + names
+	}
+	return ""
+}
+
+const unmonitoredRemedy = `correct the name if it is misspelt (--master, HOLDFAST_MASTER or listeners[].master), or add "sentinel monitor" to sentinel.conf`
 
 // monitorRemedy avoids SENTINEL REMOVE, which also drops auth-pass and the other settings of the
 // master, and SENTINEL RESET, which keeps its address.
@@ -93,7 +103,7 @@ func (s Snapshot) checkAnnouncedMaster(l *troubleList, sn sentinel.SentinelStats
 	switch {
 	case !sn.Connected:
 	case !r.Known:
-		l.add("sentinel-no-master", r.Name, sn.Address, "Sentinel %s does not monitor a master named %q; "+unmonitoredRemedy, sn.Address, r.Name).
+		l.add("sentinel-no-master", r.Name, sn.Address, "Sentinel %s does not monitor a master named %q%s; "+unmonitoredRemedy, sn.Address, r.Name, monitoredNames(sn)).
 			withCommand("%s SENTINEL MASTERS", s.sentinelCLI().at(sn.Address))
 		return true
 	case r.Own:

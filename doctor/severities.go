@@ -2,6 +2,9 @@ package doctor
 
 // severities maps every trouble ID to its severity.
 var severities = map[ID]Severity{
+	// The examination itself.
+	"checks-skipped": Warning,
+
 	// Clients, listeners and the process.
 	"draining":             Info,
 	"listener-unbound":     Critical,
@@ -31,6 +34,7 @@ var severities = map[ID]Severity{
 	"login-refused":        Warning,
 	"promotion-impossible": Warning,
 	"promotion-forbidden":  Warning,
+	"commands-renamed":     Info,
 	"failover-unsafe":      Warning,
 	"master-stuck":         Critical,
 	"failover-abandoned":   Warning,
@@ -49,6 +53,7 @@ var severities = map[ID]Severity{
 	"node-unreachable":     Warning,
 	"restart-empties":      Warning,
 	"restart-loses":        Warning,
+	"persistence-differs":  Warning,
 	"save-failed":          Warning,
 	"acknowledge-short":    Critical,
 	"acknowledge-unequal":  Warning,

@@ -107,7 +107,10 @@ var severityRank = map[Severity]int{Critical: 0, Warning: 1, Info: 2}
 func Kinds() map[ID]Severity { return maps.Clone(severities) }
 
 // troubleList collects troubles.
-type troubleList struct{ troubles []Trouble }
+type troubleList struct {
+	troubles []Trouble
+	skipped  skippedChecks // Examine turns them into troubles at its end
+}
 
 // add appends a trouble. The returned pointer is valid until the next call.
 func (l *troubleList) add(id ID, master, about, format string, args ...any) *Trouble {

@@ -2,10 +2,12 @@ package doctor
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"holdfast/config"
@@ -18,12 +20,33 @@ import (
 func ExamineRunning(ctx context.Context, cfg *config.Config, instance *Instance) Report {
 	var examined troubleList
 	var wg sync.WaitGroup
-	wg.Go(func() { examined.troubles = Examine(ctx, cfg, true) })
+	wg.Go(func() { examined.troubles = examine(ctx, cfg, true, takenAddresses(ctx, cfg, instance)) })
 	report := tryListeners(ctx, cfg, instance)
 	wg.Wait()
 	added := slices.DeleteFunc(report.Troubles, func(t Trouble) bool { return examined.has(t.ID, t.About) })
-	report.Troubles = sortBySeverity(append(examined.troubles, added...))
+	examined.troubles = append(examined.troubles, added...)
+	reportSkippedAttempts(&examined, report.Attempts)
+	report.Troubles = sortBySeverity(examined.troubles)
 	return report
+}
+
+// takenAddresses returns the configured addresses that neither the running holdfast has bound, nor
+// a new one could bind.
+func takenAddresses(ctx context.Context, cfg *config.Config, instance *Instance) (taken []string) {
+	if instance.Remote {
+		return nil
+	}
+	for _, l := range cfg.Listeners {
+		addr, _ := netip.ParseAddrPort(resolveListenAddr(ctx, l.Address, time.Duration(cfg.Sentinel.Timeout)))
+		isOwn := slices.ContainsFunc(instance.Listeners, func(r InstanceListener) bool {
+			bound := newTarget(r).bound
+			return bound.Port() == addr.Port() && (bound.Addr() == addr.Addr() || bound.Addr().IsUnspecified())
+		})
+		if !isOwn && errors.Is(tryListen(l.Address, false), syscall.EADDRINUSE) {
+			taken = append(taken, l.Address)
+		}
+	}
+	return taken
 }
 
 // tryMargin is the time that all attempts together may take, on top of sentinel.timeout.

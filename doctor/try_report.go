@@ -139,7 +139,7 @@ func (b *reportBuilder) addOwn(t *target, res *result) {
 		return
 	case res == nil:
 		b.addAttempt(Failed, t.String(), "not bound")
-		b.add("listener-unbound", t.master, t.Address, "listener %s is not bound: %s", t.Address, t.Error).withCommand("ss -ltnp")
+		addUnbound(&b.troubleList, t.master, t.Address, t.role, t.Error)
 		return
 	}
 	outcome, text := b.outcome(res)

@@ -2,10 +2,10 @@
 // health probes, Prometheus metrics, a JSON status and a status page.
 //
 // GET requests have no side effects. Four POST requests change state: switchover, reload, yield (of
-// virtual addresses) and kill (of a client); this package only forwards them. All output comes from
-// snapshots, so requests do not slow down the data path, and their number, rate, duration and size
-// are limited. The server runs for the whole life of the process and never makes it exit: if its
-// address is in use, it retries.
+// virtual addresses) and kill (of a client); this package only forwards them. A fifth runs the
+// examination of doctor. All other output comes from snapshots, so requests do not slow down the data
+// path, and their number, rate, duration and size are limited. The server runs for the whole life of
+// the process and never makes it exit: if its address is in use, it retries.
 //
 // The package also decides whether this node is fit to own the virtual addresses, because no other
 // package has all the inputs. See [Fitness].
@@ -139,6 +139,7 @@ type Server struct {
 	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
 
 	actions   sync.WaitGroup         // state-changing requests in progress; Run waits for them
+	examining sync.Mutex             // held during an examination
 	boundAddr atomic.Pointer[string] // nil while not listening
 }
 
@@ -158,6 +159,7 @@ func New(address string, build Build, sources Sources, log zerolog.Logger) *Serv
 	mux.HandleFunc("POST /switchover", controlHandler(s.handleSwitchover))
 	mux.HandleFunc("POST /yield", controlHandler(s.handleYield))
 	mux.HandleFunc("POST /reload", controlHandler(s.handleReload))
+	mux.HandleFunc("POST /doctor", controlHandler(s.handleDoctor))
 	s.routes = withVersionHeader(build.Version, s.limiter.wrap(mux))
 	return s
 }

@@ -121,13 +121,21 @@ func (lis *listener) serve(ctx, handshakeCtx context.Context) {
 		reason := err.Error()
 		lis.listenErr.Store(&reason)
 		lis.logLimit.Event(time.Now(), "listen", reason, lis.proxy.log.Error()).Str("address", lis.cfg.Address).Str("reason", reason).Str("why", reason).
-			Msg("cannot listen; free the address or change listeners[].address (retrying)")
+			Str("set_by", lis.addressSettings()).Msg("cannot listen; free the address or choose another (retrying)")
 		select {
 		case <-ctx.Done():
 		case <-time.After(delay):
 			delay = min(2*delay, maxBindRetryInterval)
 		}
 	}
+}
+
+// addressSettings names the ways to set the listener's address.
+func (lis *listener) addressSettings() string {
+	if lis.endpoint != nil {
+		return "--sentinel-listen, HOLDFAST_SENTINEL_LISTEN or listeners[].address"
+	}
+	return "--listen, HOLDFAST_LISTEN or listeners[].address"
 }
 
 // listen uses the inherited socket, or binds the address.

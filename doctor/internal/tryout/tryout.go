@@ -1,6 +1,8 @@
 // Package tryout connects to a server with go-redis, as an application would, and sends only
 // commands that change nothing. It is the only user of go-redis in the program.
 //
+// It sends neither CLIENT SETNAME nor CLIENT SETINFO, which an application's user may lack.
+//
 // Each function makes one attempt, limits the size of replies, and returns when its context is
 // done. It closes all its connections, which ends the goroutines of go-redis.
 package tryout
@@ -22,9 +24,8 @@ import (
 )
 
 const (
-	clientName = "holdfast-doctor"
-	key        = "holdfast" // need not exist
-	disabled   = -1         // go-redis takes 0 to mean its default
+	key      = "holdfast" // need not exist
+	disabled = -1         // go-redis takes 0 to mean its default
 )
 
 // silenceLog stops go-redis from logging to stderr. It has one logger for the process.
@@ -102,7 +103,7 @@ func ReadThrough(ctx context.Context, endpoint Server, master string, replica bo
 			login := data.Load().Login
 			return login.Username, string(login.Password)
 		},
-		AuthEmptyPassword: true, ClientName: clientName,
+		AuthEmptyPassword: true, DisableIdentity: true,
 		MaxRetries: disabled, DialerRetries: 1, DialTimeout: disabled, ReadTimeout: disabled, WriteTimeout: disabled,
 	})
 	defer client.Close()
@@ -117,7 +118,7 @@ func (s Server) options(ctx context.Context) *redis.Options {
 	silenceLog()
 	return &redis.Options{
 		Addr: s.Address, Dialer: func(context.Context, string, string) (net.Conn, error) { return s.connect(ctx) },
-		Username: s.Login.Username, Password: string(s.Login.Password), AuthEmptyPassword: true, ClientName: clientName,
+		Username: s.Login.Username, Password: string(s.Login.Password), AuthEmptyPassword: true, DisableIdentity: true,
 		MaxRetries: disabled, DialerRetries: 1, DialTimeout: disabled, ReadTimeout: disabled, WriteTimeout: disabled,
 		// A notification could make go-redis connect to another address.
 		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},

@@ -179,6 +179,10 @@ type Running struct {
 	PID  int
 	Host string
 	doctor.Instance
+
+	Ready    bool
+	NotReady []string `json:"not_ready"`
+	Troubles []doctor.Trouble
 }
 
 // FindRunning reports whether the server at the configured health address is a holdfast,
@@ -188,8 +192,13 @@ func FindRunning(ctx context.Context, cfg *config.Config) (st Running, ok bool) 
 	if err != nil {
 		return Running{}, false
 	}
+	st, err = fetchRunning(ctx, addr)
+	return st, err == nil
+}
+
+func fetchRunning(ctx context.Context, addr string) (st Running, err error) {
 	if st, _, err = Fetch[Running](ctx, addr, "/status"); err != nil {
-		return Running{}, false
+		return Running{}, err
 	}
 	if st.Host != "" {
 		host, _ := os.Hostname()
@@ -198,5 +207,5 @@ func FindRunning(ctx context.Context, cfg *config.Config) (st Running, ok bool) 
 		host, _, _ := net.SplitHostPort(addr)
 		st.Remote = host != "localhost" && !net.ParseIP(host).IsLoopback()
 	}
-	return st, true
+	return st, nil
 }
