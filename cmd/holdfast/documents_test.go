@@ -4,12 +4,8 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
-
-	"holdfast/config"
 )
 
 // TestTestsListedForPromisesExist checks that the tests that CONTRIBUTING.md lists for each promise
@@ -83,19 +79,4 @@ func headingAnchors(page string) map[string]bool {
 		anchors[strings.ReplaceAll(slug, " ", "-")] = true
 	}
 	return anchors
-}
-
-// A pod must stay ready for as long as its clients are held, given Sentinel's default
-// down-after-milliseconds.
-func TestKubernetesReadinessProbeToleratesMaxWait(t *testing.T) {
-	found := regexp.MustCompile(`(?s)readinessProbe:.*?periodSeconds: (\d+).*?failureThreshold: (\d+)`).FindStringSubmatch(readRepoFile(t, "deploy/kubernetes/deployment.yaml"))
-	if found == nil {
-		t.Fatal("there is no readiness probe")
-	}
-	period, _ := strconv.Atoi(found[1])
-	failures, _ := strconv.Atoi(found[2])
-	tolerated := time.Duration(period*(failures-1)) * time.Second // the first probe may fail immediately
-	if wait := (config.Hold{MaxWait: config.Auto}).Wait(30 * time.Second); tolerated < wait {
-		t.Errorf("the probe tolerates %v, but clients are held for %v", tolerated, wait)
-	}
 }

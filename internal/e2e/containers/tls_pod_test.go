@@ -50,7 +50,7 @@ func TestPodWithTLSAndEveryPort(t *testing.T) {
 	}
 
 	secrets := mountedSecret("redis-redis-ha", map[string]string{"auth": password}) +
-		mountedSecret("redis-redis-ha-sentinel", map[string]string{"sentinel-password": "watcher"}) +
+		mountedSecret("redis-redis-ha-sentinel", map[string]string{"SENTINELAUTH": "watcher"}) +
 		mountedSecret("redis-tls", map[string]string{"ca.crt": read("ca.pem"), "redis.crt": read("leaf.pem"), "redis.key": read("leaf.key")}) +
 		mountedSecret("server-tls", map[string]string{"tls.crt": read("leaf.pem"), "tls.key": read("leaf.key")}) +
 		mountedSecret("clients", map[string]string{"password": "client", "endpoint": "finder"})
