@@ -28,7 +28,7 @@ func TestReadyzListsReasonsForNotReady(t *testing.T) {
 			f.proxy.Listeners[0].Bound = false
 			f.proxy.Listeners[0].Error = "address already in use"
 		},
-			"listener 0.0.0.0:6379 is not bound: address already in use"},
+			"listener 0.0.0.0:6379 is not bound: address already in use; free the address, or choose another with --listen, HOLDFAST_LISTEN or listeners[].address"},
 		{"fenced", func(f *fixture) {
 			f.master().View.State = sentinel.Fenced
 			f.master().View.Reason = "a Sentinel is leading a failover"
