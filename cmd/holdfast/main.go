@@ -38,6 +38,7 @@ func main() {
 // commands returns all subcommands. Dispatch, help, completions and the man page use this table.
 func commands() []command {
 	return []command{
+		{"init", "", "write a configuration for a cluster and a use", aboutInit, examplesInit, initCommand},
 		{"run", "[FILE]", "run the proxy", aboutRun, examplesRun, runCommand},
 		{"check", "[FILE]", "check a configuration and report all errors", aboutCheck, examplesCheck, checkCommand},
 		{"acl", "[FILE]", "print the Redis ACL rules that a configuration needs", aboutACL, examplesACL, aclCommand},
