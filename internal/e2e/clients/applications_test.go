@@ -2,20 +2,12 @@ package clients
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/rig"
 )
-
-// applicationListeners are the listener settings that docs/compatibility.md recommends. Programs
-// find each listener's address in the environment variable of that name.
-var applicationListeners = map[string]string{
-	"ACKNOWLEDGE": "acknowledge: 1, acknowledge_timeout: 10s",
-	"CLOSE":       "on_failure: close",
-}
 
 var applications = []applicationSpec{
 	{name: "Sidekiq", backlog: 8, popped: 2, systemInstalled: true, program: "ruby sidekiq_app.rb", workers: []string{"sidekiq -c 2 -r ./sidekiq_app.rb"}},
@@ -28,22 +20,29 @@ var applications = []applicationSpec{
 	{name: "redis-py", systemInstalled: true, program: "{python} pool.py"},
 }
 
-// TestApplicationsSurviveSwitchoverReloadAndCrash runs all applications at once, with the settings
-// of docs/compatibility.md, on replicas that lag.
+// TestApplicationsSurviveSwitchoverReloadAndCrash runs all applications at once, with the
+// configuration of "holdfast init --for queue", on replicas that lag.
 func TestApplicationsSurviveSwitchoverReloadAndCrash(t *testing.T) {
 	// The master dies under load, so a pop may be replicated and never answered.
-	t.Run("sudden crash", func(t *testing.T) { testApplications(t, 0) })
+	t.Run("sudden crash", func(t *testing.T) { testApplications(t, 2, 3*time.Second, 0) })
 	// Many more writes miss the replicas. Every replicated pop is answered, so no job may be lost.
-	t.Run("replication fails first", func(t *testing.T) { testApplications(t, time.Second) })
+	t.Run("replication fails first", func(t *testing.T) { testApplications(t, 2, 3*time.Second, time.Second) })
 }
 
-func testApplications(t *testing.T, unreplicated time.Duration) {
+// The Sentinels are slow enough here for holdfast to request the failover.
+func TestQueueRecipeSurvivesSwitchoverAndCrash(t *testing.T) {
+	withTwoAndThreeNodes(t, func(t *testing.T, replicas int) { testApplications(t, replicas, 10*time.Second, 0) })
+}
+
+func testApplications(t *testing.T, replicas int, downAfter, unreplicated time.Duration) {
 	requireApplications(t)
 	goProgram := buildGo(t)
 	// The lags differ, so that one replica still lacks a write when the other has confirmed it.
-	lags := []time.Duration{2 * time.Millisecond, 4 * time.Millisecond, 12 * time.Millisecond}
-	c := redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: 3 * time.Second, Lags: lags})
-	h, addrs := startApplicationListeners(t, c)
+	lags := []time.Duration{2 * time.Millisecond, 4 * time.Millisecond, 12 * time.Millisecond}[:replicas+1]
+	c := redistest.New(t, redistest.Options{Replicas: replicas, Sentinels: 3, DownAfter: downAfter, Lags: lags})
+	slowest := c.Nodes[replicas] // the worst case for reads
+	r := startRecipe(t, c, "", "queue", "--set", "reads=replicas", "--set", "prefer="+slowest.Addr)
+	h, addrs := r.Holdfast, map[string]string{"ACKNOWLEDGE": r.addr, "CLOSE": r.workerAddr} // the programs' variables
 	var apps []*application
 	for _, spec := range applications {
 		apps = append(apps, startApplication(t, spec, goProgram, addrs))
@@ -67,7 +66,8 @@ func testApplications(t *testing.T, unreplicated time.Duration) {
 			a.awaitProgress("after the " + name)
 		}
 		eventually(t, func() (bool, string) {
-			return replicaReads(t, c, master) > reads, "no replica has answered a GET after the " + name
+			noneLeft := replicas == 1 && name == "crash"
+			return noneLeft || replicaReads(t, c, master) > reads, "no replica has answered a GET after the " + name
 		})
 		t.Logf("%s and progress: %v; replicas answered %d reads", name, time.Since(start).Round(time.Millisecond), replicaReads(t, c, master)-reads)
 	}
@@ -132,27 +132,6 @@ func crashMaster(t *testing.T, c *redistest.Cluster, unreplicated time.Duration,
 	died()
 	_, err = c.AwaitMaster(t.Context(), func(n *redistest.Node) bool { return n != old })
 	return err
-}
-
-// startApplicationListeners starts holdfast and returns the addresses of applicationListeners.
-func startApplicationListeners(t *testing.T, c *redistest.Cluster) (*rig.Holdfast, map[string]string) {
-	t.Helper()
-	text := fmt.Sprintf("sentinel: {addresses: [%s], address_map: %s}\nlisteners:\n", strings.Join(c.SentinelAddrs(), ", "), c.AddressMap())
-	slowest := c.Nodes[len(c.Nodes)-1] // the worst case for reads
-	addrs := map[string]string{}
-	for name, settings := range applicationListeners {
-		var addr string
-		if err := rig.FreeAddrs(nil, &addr); err != nil {
-			t.Fatal(err)
-		}
-		addrs[name] = addr
-		text += fmt.Sprintf("  - {address: %q, master: mymaster, reads: replicas, prefer: [%q], %s}\n", addr, slowest.Addr, settings)
-	}
-	h := rig.New(t, rig.Options{Config: text})
-	if err := h.AwaitReady(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	return h, addrs
 }
 
 // replicaReads returns the number of GET commands that the live nodes other than master have run.

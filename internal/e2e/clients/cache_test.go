@@ -15,12 +15,13 @@ import (
 
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/rig"
+	"holdfast/internal/testkit/suite"
 )
 
 const (
 	cachePassword  = "secret"
 	cacheDownAfter = 30 * time.Second // Sentinel's default
-	failFastAfter  = 2 * time.Second
+	failFastAfter  = 2 * time.Second  // as in the recipe
 )
 
 func TestDjangoCacheHasNoErrorInSwitchover(t *testing.T) {
@@ -35,6 +36,28 @@ func TestDjangoCacheHasNoErrorInSwitchover(t *testing.T) {
 			t.Fatalf("%s = %q, %v, want no failed command", v.page, v.body, v.err)
 		}
 	}
+}
+
+func TestCacheRecipeSurvivesSwitchoverAndCrash(t *testing.T) {
+	withTwoAndThreeNodes(t, func(t *testing.T, replicas int) {
+		requireDjango(t)
+		c := redistest.New(t, redistest.Options{Replicas: replicas, Sentinels: 3, DownAfter: cacheDownAfter, Password: cachePassword})
+		h := startRecipe(t, c, cachePassword, "cache")
+		site := startDjango(t, "holdfast", h.addr+"/1")
+		master := switchOver(t, c, h.Holdfast)
+		must(t, c.AwaitReady(t.Context()))
+		site.awaitHit()
+		crashed := time.Now()
+		master.Kill()
+		site.finish()
+		site.latencies(crashed)
+		for _, v := range site.visits {
+			if v.err != nil || v.body == "miss" && v.start.Add(v.elapsed).Before(crashed) {
+				t.Fatalf("%s = %q, %v, want no error, and no miss before the crash", v.page, v.body, v.err)
+			}
+		}
+		must(t, h.AwaitLog(t.Context(), "requested a failover"))
+	})
 }
 
 func TestDjangoCacheFailsFastInCrash(t *testing.T) {
@@ -70,17 +93,17 @@ func testCacheOutage(t *testing.T, fault func(*redistest.Node)) {
 // startCacheSites starts one site behind holdfast and, for comparison, one behind HAProxy.
 func startCacheSites(t *testing.T) (c *redistest.Cluster, h *rig.Holdfast, site, control *djangoSite) {
 	redistest.RequirePrograms(t, "haproxy")
-	requireInstalled(t, "/usr/lib/python3/dist-packages/django_redis", "/usr/lib/python3/dist-packages/gunicorn")
+	requireDjango(t)
 	c = redistest.New(t, redistest.Options{Replicas: 2, Sentinels: 3, DownAfter: cacheDownAfter, Password: cachePassword})
-	var addr string
-	must(t, rig.FreeAddrs(nil, &addr))
-	h = rig.New(t, rig.Options{Config: fmt.Sprintf(`sentinel: {addresses: [%s]}
-redis: {password: %s}
-listeners: [{address: %q, master: mymaster, fail_fast_after: %v}]
-`, strings.Join(c.SentinelAddrs(), ", "), cachePassword, addr, failFastAfter)})
-	must(t, h.AwaitReady(t.Context()))
+	r := startRecipe(t, c, cachePassword, "cache", "--set", "failover.on_crash=wait") // so that a crash is a long outage too
 	control = startDjango(t, "HAProxy", startHAProxy(t, c)+"/2")
-	return c, h, startDjango(t, "holdfast", addr+"/1"), control
+	return c, r.Holdfast, startDjango(t, "holdfast", r.addr+"/1"), control
+}
+
+func requireDjango(t *testing.T) {
+	t.Helper()
+	suite.FullOnly(t, "needs Django")
+	requireInstalled(t, "/usr/lib/python3/dist-packages/django_redis", "/usr/lib/python3/dist-packages/gunicorn")
 }
 
 func startHAProxy(t *testing.T, c *redistest.Cluster) (addr string) {
@@ -120,13 +143,18 @@ type visit struct {
 	err        error // also for a status other than 200
 }
 
-func startDjango(t *testing.T, name, database string) *djangoSite {
-	s := &djangoSite{t: t, name: name}
-	must(t, rig.FreeAddrs(nil, &s.addr))
-	argv := strings.Fields(python + " -m gunicorn --workers 3 --preload --bind " + s.addr + " django_site")
+// startGunicorn runs a site of the directory apps in three workers, and returns its address.
+func startGunicorn(t *testing.T, site, database string) (addr string) {
+	must(t, rig.FreeAddrs(nil, &addr))
+	argv := strings.Fields(python + " -m gunicorn --workers 3 --preload --bind " + addr + " " + site)
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Dir, cmd.Env = "apps", append(os.Environ(), "CACHE_URL=redis://:"+cachePassword+"@"+database)
 	startProcessGroup(t, cmd)
+	return addr
+}
+
+func startDjango(t *testing.T, name, database string) *djangoSite {
+	s := &djangoSite{t: t, name: name, addr: startGunicorn(t, "django_site", database)}
 	s.awaitHit()
 
 	// Visitors do not wait for each other, so slow pages occupy all workers.
