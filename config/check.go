@@ -53,7 +53,7 @@ func (ld *loader) implyTLS(key string, t *ClientTLS) {
 func (ld *loader) checkSentinel() {
 	s := &ld.Sentinel
 	if len(s.Addresses) == 0 {
-		ld.errorf("sentinel.addresses", "at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically")
+		ld.errorf("sentinel.addresses", "at least one is required, %sin --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically", ld.ifFile("here, "))
 	}
 	ld.checkLogin("sentinel.", s.Login)
 	ld.checkClientTLS("sentinel.tls", &s.TLS)
@@ -90,7 +90,7 @@ func (ld *loader) checkAddressMapEntry(announced, reachable string) {
 // default user.
 func (ld *loader) checkLogin(prefix string, l Login) {
 	if l.Username != "" && !hasPassword(l) {
-		ld.errorf(prefix+"username", "is set without a password; set password or password_file, or remove the username")
+		ld.errorf(prefix+"username", "is set without a password; set %s or %s, or remove the username", ld.advise(prefix, "password"), ld.advise(prefix, "password_file"))
 	}
 }
 
@@ -100,7 +100,7 @@ func hasPassword(l Login) bool { return l.Password != "" || l.PasswordFile != ""
 // checkListeners validates all listeners and returns their addresses.
 func (ld *loader) checkListeners() (bound []endpoint) {
 	if len(ld.Listeners) == 0 {
-		ld.errorf("listeners", "at least one is required; add one here, or name the master in --master or HOLDFAST_MASTER")
+		ld.errorf("listeners", "at least one is required; %sname the master in --master or HOLDFAST_MASTER", ld.ifFile("add one here, or "))
 	}
 	for i := range ld.Listeners {
 		l := &ld.Listeners[i]
@@ -110,7 +110,7 @@ func (ld *loader) checkListeners() (bound []endpoint) {
 			form = endpointForm
 		}
 		if a, err := form.parse(trimValue(l.Address)); err == nil && a.usesTLS() && !l.TLS.On() && l.Mode != Tunnel {
-			ld.errorf(key, "asks for TLS, but the listener has no certificate; set tls.cert_file and tls.key_file")
+			ld.errorf(key, "asks for TLS, but the listener has no certificate; set %s and %s", ld.advise(listenerKey(i, ""), "tls.cert_file"), ld.advise(listenerKey(i, ""), "tls.key_file"))
 		}
 		e := ld.resolveListenAddress(key, &l.Address, form)
 		ld.checkPortConflict(key, l.Address, e, bound)
@@ -133,7 +133,7 @@ func (ld *loader) checkReplicaSelection(i int, l *Listener) {
 func (ld *loader) checkListener(i int, l *Listener) {
 	masterPath := listenerKey(i, "master")
 	if l.Master = strings.TrimSpace(l.Master); l.Master == "" {
-		ld.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER")
+		ld.errorf(masterPath, "is missing; set the master name that the Sentinels monitor, %sin --master or in HOLDFAST_MASTER", ld.ifFile("here, "))
 	}
 	// Sentinel separates the fields of its events with spaces.
 	if strings.ContainsFunc(l.Master, func(r rune) bool { return unicode.IsSpace(r) || unicode.IsControl(r) }) {
@@ -175,6 +175,7 @@ func (ld *loader) checkListener(i int, l *Listener) {
 	if l.MaxUnreplicated != 0 {
 		checkRange(ld, listenerKey(i, "max_unreplicated"), l.MaxUnreplicated, Duration(50*time.Millisecond), Duration(time.Minute))
 	}
+	ld.warnUnusedAcknowledgeKeys(i, l)
 	if l.Mode == Tunnel {
 		ld.checkTunnel(i, l)
 		return
@@ -184,7 +185,21 @@ func (ld *loader) checkListener(i int, l *Listener) {
 	case l.Trust && (l.Password != "" || l.PasswordFile != ""):
 		ld.errorf(trustPath, "cannot be combined with a listener password; either trust the clients or require a password")
 	case l.Trust && !hasPassword(ld.LoginFor(*l)) && ld.Redis.TLS.CertFile == "":
-		ld.errorf(trustPath, "needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients")
+		ld.errorf(trustPath, "needs %s or %s, which holdfast uses for the trusted clients", ld.advise("", "redis.password"), ld.advise("", "redis.tls.cert_file"))
+	}
+}
+
+// warnUnusedAcknowledgeKeys warns about keys that suggest that writes wait for replicas, if none do.
+// Defaults beside acknowledge: master are no such sign, because the example and check --print have them.
+func (ld *loader) warnUnusedAcknowledgeKeys(i int, l *Listener) {
+	if l.Acknowledge != AckMaster || l.MaxUnreplicated != 0 {
+		return
+	}
+	for _, name := range []string{"acknowledge_timeout", "acknowledge_without"} {
+		key := listenerKey(i, name)
+		if ld.origin[key] != "" && (ld.origin[listenerKey(i, "acknowledge")] == "" || !ld.field(key).Equal(defaultOf(key))) {
+			ld.warn(key, "has no effect, because no write waits for a replica; set "+ld.advise(listenerKey(i, ""), "acknowledge")+" to all or a number, or remove this setting")
+		}
 	}
 }
 
@@ -226,6 +241,9 @@ func (ld *loader) checkPortConflict(key, address string, e endpoint, bound []end
 func checkRange[T int | Duration | Size](d *loader, key string, value, lowest, highest T) {
 	switch {
 	case lowest <= value && value <= highest:
+		if duration, ok := any(value).(Duration); ok && d.bareNumbers[key] {
+			d.warnBareDuration(key, duration)
+		}
 	case d.bareNumbers[key]:
 		d.errorf(key, "%v is out of range; must be between %v and %v (a number without a unit means seconds)", value, lowest, highest)
 	default:

@@ -129,7 +129,7 @@ type Listener struct {
 	Password     Secret    `yaml:"password,omitempty"`      // password that clients must send to holdfast itself
 	PasswordFile string    `yaml:"password_file,omitempty"` // already read into Password
 	Trust        bool      `yaml:"trust"`                   // clients need no password and use the redis login
-	TLS          ServerTLS `yaml:"tls"`                     // TLS for client connections
+	TLS          ServerTLS `yaml:"tls,omitempty"`           // TLS for client connections
 
 	Announce      string   `yaml:"announce,omitempty"`       // host:port that clients should connect to, if it differs from Address
 	Networks      Networks `yaml:"networks,omitempty"`       // only these clients are admitted; empty admits all

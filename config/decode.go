@@ -23,7 +23,7 @@ func (ld *loader) decode(key, origin string, n *yaml.Node, v reflect.Value) {
 	if n = resolveAlias(n); isNull(n) {
 		return
 	}
-	ld.origin[key] = origin
+	ld.setOrigin(key, origin)
 	if v.Kind() == reflect.Pointer { // an optional key, where nil means unset
 		v.Set(reflect.New(v.Type().Elem()))
 		v = v.Elem()
@@ -147,6 +147,7 @@ func (ld *loader) decodeSwitch(key string, n *yaml.Node, names []string, enabled
 		if on, ok := parseBool(trimValue(text)); on || !ok {
 			ld.errorf(key, "needs a certificate; write tls: {cert_file: FILE, key_file: FILE}")
 		}
+		ld.origin[key+".enabled"] = ld.origin[key]
 		return
 	}
 	if name, _, ok := strings.Cut(n.Value, ":"); ok && slices.Contains(names, name) {

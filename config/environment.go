@@ -81,17 +81,25 @@ func (ld *loader) addDefaultListener(origin string) {
 	ld.Listeners, ld.origin["listeners"], ld.hasDefaultListener = []Listener{l}, origin, true
 }
 
-// warnEmptyVariables warns if the default listener has no password because its password variable is
-// empty. Compose sets a variable to the empty string when it cannot substitute it.
+// warnEmptyVariables warns if a protection is off because its variable is empty. Compose sets a
+// variable to the empty string when it cannot substitute it.
 func (ld *loader) warnEmptyVariables(lookup func(name string) (string, bool)) {
-	if !ld.hasDefaultListener || ld.Listeners[0].Password != "" {
+	if !ld.hasDefaultListener {
 		return
 	}
-	for _, name := range []string{"HOLDFAST_LISTEN_PASSWORD", "HOLDFAST_LISTEN_PASSWORD_FILE"} {
-		if _, set := lookup(name); set {
-			ld.warnings = append(ld.warnings, name+" is empty, so the listener has no password of its own; set one, or remove the variable")
+	warn := func(isOff bool, effect string, names ...string) {
+		for _, name := range names {
+			name = configkey.Variable(configkey.Listener + name)
+			if value, set := lookup(name); set && value == "" && isOff {
+				ld.warnings = append(ld.warnings, name+" is empty, so "+effect+", or remove the variable")
+			}
 		}
 	}
+	l := ld.Listeners[0]
+	warn(l.Password == "", "the listener has no password of its own; set one", "password", "password_file")
+	warn(!l.TLS.On(), "the listener does not use TLS; set it", "tls.cert_file", "tls.key_file")
+	warn(l.TLS.ClientCAFile == "", "clients need no certificate; set it", "tls.client_ca_file")
+	warn(len(l.Networks) == 0, "the listener admits every client; list the networks", "networks")
 }
 
 // notASetting matches NAME=value for the variables that holdfast sets itself, those of its tests, and

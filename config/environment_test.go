@@ -100,8 +100,8 @@ func TestEnvironmentErrorsNameTheVariable(t *testing.T) {
 		want       string
 	}{
 		{"empty configuration", "", nil,
-			`sentinel.addresses: at least one is required, here, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
-listeners: at least one is required; add one here, or name the master in --master or HOLDFAST_MASTER`},
+			`sentinel.addresses: at least one is required, in --sentinel or in HOLDFAST_SENTINELS; the other Sentinels are discovered automatically
+listeners: at least one is required; name the master in --master or HOLDFAST_MASTER`},
 		{"set in both file and environment", sentinels + listeners + "log:\n  level: info\n",
 			env{"HOLDFAST_SENTINELS": "s2:26379", "HOLDFAST_LOG_LEVEL": "warn", "HOLDFAST_MASTER": "n", "HOLDFAST_LISTEN": ":1"},
 			`sentinel.addresses: is set both in the file and by HOLDFAST_SENTINELS, to different values; remove one (line 2)
@@ -117,8 +117,16 @@ listeners[0].master: is set both in the file and by HOLDFAST_MASTER, to differen
 sentinel.addresses[1]: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_SENTINELS)
 redis.password: ends with a line break; remove it, for example by using Unix instead of Windows line endings, echo -n, or |- in YAML (HOLDFAST_REDIS_PASSWORD)
 listeners[0].address: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (HOLDFAST_LISTEN)
-listeners[0].master: is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER (HOLDFAST_LISTEN, HOLDFAST_TRUST)
+listeners[0].master: is missing; set the master name that the Sentinels monitor, in --master or in HOLDFAST_MASTER
 failover.release: "now" is invalid; valid values: confirmed, promoted (HOLDFAST_RELEASE)`},
+		{"advice without a file", "",
+			env{"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": "9121", "HOLDFAST_TRUST": "true", "HOLDFAST_SENTINEL_USERNAME": "u", "HOLDFAST_LISTEN_TLS_CERT_FILE": "c"},
+			`sentinel.username: is set without a password; set HOLDFAST_SENTINEL_PASSWORD or HOLDFAST_SENTINEL_PASSWORD_FILE, or remove the username (HOLDFAST_SENTINEL_USERNAME)
+listeners[0].tls.key_file: is missing; set the file with the private key for c (set it with HOLDFAST_LISTEN_TLS_KEY_FILE or --set)
+listeners[0].trust: needs HOLDFAST_REDIS_PASSWORD or HOLDFAST_REDIS_TLS_CERT_FILE, which holdfast uses for the trusted clients (HOLDFAST_TRUST)
+health.address: "127.0.0.1:9121" conflicts with listeners[0].address, "0.0.0.0:9121"; use another port (set it with HOLDFAST_HEALTH or --health)`},
+		{"a section", "", env{"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN_MODE": "tunnel", "HOLDFAST_LISTEN_REDIS_PASSWORD": "p"},
+			`listeners[0].redis: cannot be set in mode tunnel, which forwards bytes without parsing them; remove it, or use another mode (HOLDFAST_LISTEN_REDIS_PASSWORD)`},
 		{"missing password file", sentinels + listeners, env{"HOLDFAST_SENTINEL_PASSWORD_FILE": "testdata/absent"},
 			`sentinel.password_file: open testdata/absent: no such file or directory (HOLDFAST_SENTINEL_PASSWORD_FILE)`},
 		{"listener password with listeners in file", sentinels + listeners, env{"HOLDFAST_LISTEN_PASSWORD": "hunter2"},

@@ -21,15 +21,22 @@ type Flags struct {
 	Set configkey.Settings // the arguments of --set
 }
 
-// applyFlags applies all flags except SentinelListen, which needs the master's name first. It returns
-// the settings for the listener that SentinelListen would add.
-func (ld *loader) applyFlags(flags Flags) (ofEndpoint configkey.Settings) {
-	for _, f := range []struct{ name, key, value string }{
+// A keyFlag is a flag for a single key.
+type keyFlag struct{ name, key, value string }
+
+func (flags Flags) ofKeys() []keyFlag {
+	return []keyFlag{
 		{"--sentinel", "sentinel.addresses", flags.Sentinels},
 		{"--health", "health.address", flags.Health},
 		{"--listen", configkey.Listener + "address", flags.Listen},
 		{"--master", configkey.Listener + "master", flags.Master},
-	} {
+	}
+}
+
+// applyFlags applies all flags except SentinelListen, which needs the master's name first. It returns
+// the settings for the listener that SentinelListen would add.
+func (ld *loader) applyFlags(flags Flags) (ofEndpoint configkey.Settings) {
+	for _, f := range flags.ofKeys() {
 		switch isOfListener := strings.HasPrefix(f.key, configkey.Listener); {
 		case f.value == "":
 		case isOfListener && len(ld.Listeners) > 1:
@@ -70,7 +77,7 @@ func (ld *loader) applySetting(written, value string) {
 		}
 		written = configkey.Listener + written
 	}
-	if len(ld.Listeners) == 0 && strings.HasPrefix(configkey.Fold(written), configkey.Listener) {
+	if len(ld.Listeners) == 0 && strings.HasPrefix(configkey.Fold(written), "listeners[") {
 		ld.addDefaultListener(flag)
 	}
 	key, field, problem := findKey("", reflect.ValueOf(&ld.Config).Elem(), written)

@@ -41,6 +41,7 @@ func TestSetOverridesFileAndVariables(t *testing.T) {
 		{oneListener + "hold: {max_wait: 100ms}", nil, "hold.max_wait=30", oneListener + "hold: {max_wait: 30s}"},
 		{oneListener, nil, "acknowledge=1 listeners[0].failFastAfter=2s", strings.Replace(oneListener, "master: m", "master: m, acknowledge: 1, fail_fast_after: 2s", 1)},
 		{twoListeners, nil, "listeners[1].max_wait=2s", strings.Replace(twoListeners, "m}]", "m, max_wait: 2s}]", 1)},
+		{"", nil, "listeners[].master=m listeners[].address=:1 sentinel.addresses=s1", oneListener},
 		{oneListener + vip + "}]", nil, "vip[0].priority=150", oneListener + vip + ", priority: 150}]"},
 		{oneListener, nil, "redis.tls=true redis.password=a=b,c", oneListener + "redis: {tls: true, password: 'a=b,c'}"},
 		{oneListener + "redis: {password_file: /absent}", nil, "redis.password=p", oneListener + "redis: {password: p}"},
@@ -76,6 +77,7 @@ func TestSetErrors(t *testing.T) {
 		{oneListener, "listeners[0]=x", "listeners[0]: needs one of its keys after a dot"},
 		{oneListener, "sentinel.addresses[0]=s2", "sentinel.addresses: can be set only as a whole; remove the rest of the key"},
 		{oneListener, "sentinel.address_map=a", "sentinel.address_map: can be set only in a file"},
+		{twoListeners, "listeners[].mode=shared", "listeners[]: does not say which of the 2 entries to change; write its index, as in listeners[0]"},
 		{twoListeners, "password=hunter2", "password: does not say which of the file's 2 listeners to change; write listeners[0].password with the listener's index"},
 	} {
 		if _, err := parseAll(c.file, nil, setFlags(strings.Fields(c.settings)...)); err == nil || err.Error() != c.want+" (--set)" {

@@ -20,6 +20,9 @@ func fileWith(key, value string) string {
 		{"vip[0]", "name: v", "interface: eth0", "addresses: [10.0.0.100]", "router_id: 1"},
 	}
 	section, name, _ := strings.Cut(key, ".")
+	if strings.HasPrefix(name, "acknowledge_") {
+		sections[1] = append(sections[1], "acknowledge: 1")
+	}
 	last := []string{section}
 	var out strings.Builder
 	write := func(lines []string) {
@@ -102,6 +105,7 @@ var acceptedForms = map[string]map[string][]string{
 		"500ms": {"0.5"},
 		"auto":  {"Auto", "AUTO"},
 	},
+	"drain.timeout":          {"5m": {"300"}},
 	"listeners[0].max_wait":  {"2s": {"2", "2 s"}},
 	"handover.linger":        {"24h": {"1d", "1 day"}, "36h": {"1.5d", "1d12h"}, "1h": {"3600"}, "168h": {"1w"}},
 	"vip[0].advert_interval": {"2s": {"2"}},
@@ -165,10 +169,13 @@ func TestFormsInVariablesAndFlags(t *testing.T) {
 					continue
 				}
 				check("${V}", fileWith(key, "${V}"), env{"V": value}, Flags{})
-				check("--set", fileWith("log.level", "info"), nil, setFlags(key+"="+value))
+				check("--set", fileWith(key, ""), nil, setFlags(key+"="+value))
 				if name := variables[key]; name != "" {
 					for _, value := range []string{value, `"` + value + `"`, value + "\r"} { // as env files leave it
 						e := env{"HOLDFAST_SENTINELS": "s1", "HOLDFAST_MASTER": "m", "HOLDFAST_LISTEN": "1"}
+						if strings.Contains(key, "acknowledge_") {
+							e["HOLDFAST_LISTEN_ACKNOWLEDGE"] = "1"
+						}
 						e[name] = value
 						check(name, "", e, Flags{})
 					}
@@ -288,6 +295,19 @@ func TestSurprisingFormsKeepTheirMeaningAndWarn(t *testing.T) {
 	for _, c := range []struct{ key, value, want, warning string }{
 		{"listeners[0].max_lag", "10", "10B", "means 10 bytes"},
 		{"listeners[0].max_lag", "1,5s", "1B, 5s", "means 1 bytes"},
+		{"listeners[0].acknowledge_timeout", "50", "50s", "means 50 seconds; write 50ms"},
+		{"listeners[0].max_unreplicated", "50", "50s", "means 50 seconds"},
+		{"listeners[0].max_wait", "200", "3m20s", "means 200 seconds"},
+		{"listeners[0].fail_fast_after", "100", "1m40s", "means 100 seconds"},
+		{"hold.max_wait", "250", "4m10s", "means 250 seconds"},
+		{"failover.fence_timeout", "300", "5m", "means 300 seconds"},
+		{"sentinel.timeout", "50", "50s", "means 50 seconds"},
+		{"listeners[0].tls", "", "{  }", "do not use TLS"},
+		{"listeners[0].tls", "{}", "{  }", "do not use TLS"},
+		{"listeners[0].tls", `{cert_file: "", key_file: ""}`, "{  }", "do not use TLS"},
+		{"listeners[0].tls.cert_file", "", "", "do not use TLS"},
+		{"listeners[0].tls", "{cert_file: testdata/tls.pem, key_file: testdata/tls.pem, client_ca_file: }", "{testdata/tls.pem testdata/tls.pem }", "clients need no certificate"},
+		{"redis.tls.ca_file", `""`, "", "do not use TLS"},
 		{"listeners[0].master", "my–master", "my–master", "typographic dash"},
 		{"listeners[0].master", "${MASTER:-m}", "${MASTER:-m}", "is used literally"},
 		{"listeners[0].master", "$MASTER", "$MASTER", "is used literally"},

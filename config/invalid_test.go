@@ -87,7 +87,7 @@ sentinel.addresses: at least one is required, here, in --sentinel or in HOLDFAST
 listeners[0].address: must be host:port; put an IPv6 address in brackets, like [::1]:6379 (line 5)
 listeners[0].master: is missing; set the master name that the Sentinels monitor, here, in --master or in HOLDFAST_MASTER (line 5)
 listeners[0].mode: "pooled" is invalid; valid values: shared, dedicated, tunnel (line 6)
-listeners[0].trust: needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 7)
+listeners[0].trust: needs redis.password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 7)
 listeners[1].address: is missing; write host:port (line 8)
 hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 	"size":                `hold.max_bytes: "1mbit" is not a size; write a number without thousands separators and a unit, like 256mb, 256Mi or 1.5GiB (line 5)`,
@@ -108,7 +108,7 @@ hold.max_wait: 2h is out of range; must be between 0s and 1h (line 10)`,
 	"tls_ca":              `sentinel.tls.ca_file: testdata/secret contains no PEM certificate (line 1)`,
 	"tls_client_key":      `redis.tls.cert_file: is missing; set the file with the certificate (line 3)`,
 	"trust_with_password": `listeners[0].trust: cannot be combined with a listener password; either trust the clients or require a password (line 3)`,
-	"trust_without_login": `listeners[0].trust: needs a redis password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 3)`,
+	"trust_without_login": `listeners[0].trust: needs redis.password or redis.tls.cert_file, which holdfast uses for the trusted clients (line 3)`,
 	"tunnel_password":     `listeners[0].password: cannot be set in mode tunnel, which forwards bytes without parsing them; remove it, or use another mode (line 3)`,
 	"tunnel_redis":        `listeners[0].redis: cannot be set in mode tunnel, which forwards bytes without parsing them; remove it, or use another mode (line 3)`,
 	"tunnel_trust":        `listeners[0].trust: cannot be set in mode tunnel, which forwards bytes without parsing them; remove it, or use another mode (line 3)`,

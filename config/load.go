@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -113,6 +112,7 @@ func parse(data []byte, getenv func(name string) string, flags Flags) (*loader, 
 	d.readSecrets()
 	d.check()
 	d.warnEmptyListenerPasswords()
+	d.warnEmptyTLS()
 	d.warnSuspiciousTexts()
 	if err := lookalikeError(text); err != nil && len(d.errs) > 0 {
 		d.errs = slices.Insert(d.errs, 0, err)
@@ -163,63 +163,6 @@ type loader struct {
 	hasUnsetVariable bool                         // a value refers to an unset variable
 	usedByListeners  map[string]bool              // variables that the file's listeners refer to
 	redactors        map[string]*strings.Replacer // key -> replacer that removes its expanded value from errors
-}
-
-// warn records a setting that is valid but probably unintended.
-func (ld *loader) warn(key, text string) {
-	suffix := ld.originSuffix(key)
-	if line := ld.keyLines[key]; line != 0 && ld.origin[key] == "" { // a key without a value
-		suffix = " (" + lineLabel(line) + ")"
-	}
-	ld.warnings = append(ld.warnings, key+": "+text+suffix)
-}
-
-// errorf records an error for key, along with where the key was set. Only the first error is kept,
-// because further errors for the key or its children are usually consequences of it.
-func (ld *loader) errorf(key, format string, args ...any) {
-	for k := range keyAndParents(key) {
-		if ld.hasError[k] {
-			return
-		}
-	}
-	ld.hasError[key] = true
-	text := fmt.Sprintf(format, args...)
-	if redactor := ld.redactors[key]; redactor != nil {
-		text = redactor.Replace(text)
-	}
-	ld.errs = append(ld.errs, errors.New(key+": "+text+ld.originSuffix(key)))
-}
-
-// originOf returns the line, variable or flag that set key or its nearest parent that was set.
-func (ld *loader) originOf(key string) string {
-	for k := range keyAndParents(key) {
-		if origin := ld.origin[k]; origin != "" {
-			return origin
-		}
-	}
-	return ""
-}
-
-// originSuffix returns the origin of key in parentheses, or "" if it has none.
-func (ld *loader) originSuffix(key string) string {
-	if origin := ld.originOf(key); origin != "" {
-		return " (" + origin + ")"
-	}
-	return ""
-}
-
-// keyAndParents yields key and then each of its parents.
-func keyAndParents(key string) iter.Seq[string] {
-	return func(yield func(string) bool) {
-		for yield(key) {
-			const maxParentLen = 256 // later separators are part of a name from the file
-			i := strings.LastIndexAny(key[:min(len(key), maxParentLen)], ".[")
-			if i < 0 {
-				return
-			}
-			key = key[:i]
-		}
-	}
 }
 
 // readConfiguredFile is readFile for a path from the configuration. The error omits the path if it

@@ -21,7 +21,10 @@ var (
 	commentedPassword = regexp.MustCompile(`(?i)(password["']?[ \t]*:[ \t]+)#[^\s,}]+`)
 )
 
-const msgQuotePassword = "put quotes around the password"
+const (
+	msgQuotePassword      = "put quotes around the password"
+	msgUnreplacedPassword = "is used literally, but looks like a reference to a variable that was not replaced; if it is the password, put it into a password file"
+)
 
 // decodePassword sets password from n, the value of the key name.
 func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secret) {
@@ -38,14 +41,17 @@ func (ld *loader) decodePassword(key string, name, n *yaml.Node, password *Secre
 		}
 		return
 	}
-	ld.origin[key] = lineLabel(name.Line)
+	ld.setOrigin(key, lineLabel(name.Line))
 	text, ok := ld.scalarText(key, n)
 	if !ok {
 		return
 	}
 	switch {
 	case text != "" && variableRef.FindString(text) == text:
-		text, _ = ld.expandedText(key, n)
+		raw := text
+		if text, _ = ld.expandedText(key, n); text != raw && isOtherVariableRef(text) {
+			ld.warn(key, msgUnreplacedPassword)
+		}
 	case isOtherVariableRef(text):
 		ld.warn(key, "is used literally; only a password of the form ${NAME} is read from the environment")
 	case text == redacted:

@@ -13,8 +13,8 @@ import (
 
 // This file finds fields by the paths of their keys. The yaml tags are the only list of keys.
 
-// indexedName matches a part of a path such as listeners[1].
-var indexedName = regexp.MustCompile(`^([\w-]+)\[(\d{1,6})\]$`)
+// indexedName matches a part of a path such as listeners[1], or listeners[] for the only entry.
+var indexedName = regexp.MustCompile(`^([\w-]+)\[(\d{0,6})\]$`)
 
 // findKey returns the path and the field of a key under the section v, whose own path is key. written
 // is a name, or several joined by dots. If there is no such key, the path ends with the part at
@@ -39,6 +39,8 @@ func findKey(key string, v reflect.Value, written string) (path string, field re
 		return path, field, "can be set only as a whole; remove the rest of the key"
 	case index < 0 && hasEntries && hasRest:
 		return path, field, fmt.Sprintf(msgNameAnEntry, path)
+	case index >= 0 && strings.HasSuffix(part, "[]") && field.Len() > 1:
+		return path + "[]", field, fmt.Sprintf("does not say which of the %d entries to change; write its index, as in %s[0]", field.Len(), path)
 	case index >= 0 && index >= field.Len():
 		return elementPath(path, index), field, fmt.Sprintf("does not exist; the first entry is [0], and %s has %d", path, field.Len())
 	case index >= 0 && !hasRest:

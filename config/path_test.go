@@ -104,6 +104,7 @@ func TestDottedKeys(t *testing.T) {
 		oneListener + "redis.password: p\nredis: {username: u}\nredis.tls: true":    oneListener + "redis: {username: u, password: p, tls: true}",
 		oneListener + "redis: {tls.ca_file: " + pem + "}\nredis.tls: {verify: ca}":  oneListener + "redis: {tls: {ca_file: " + pem + ", verify: ca}}",
 		oneListener + "sentinel.address_map: {a.b: c.d, log.level: e}":              strings.Replace(oneListener, "]}", "], address_map: {a.b: c.d, log.level: e}}", 1),
+		oneListener + "listeners[].max_wait: 2s":                                    withListener("max_wait: 2s"),
 		"listeners[0].acknowledge: all\n" + oneListener:                             withListener("acknowledge: all"),
 		withListener("tls.cert_file: " + pem + ", tls.key_file: " + pem):            withListener("tls: {cert_file: " + pem + ", key_file: " + pem + "}"),
 		withListener("<<: {redis.password: a, mode: dedicated}, redis.password: b"): withListener("mode: dedicated, redis: {password: b}"),

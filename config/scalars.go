@@ -24,7 +24,9 @@ func (ld *loader) setScalar(key, text string, v reflect.Value) {
 	trimmed := trimValue(text)
 	switch t := v.Addr().Interface().(type) {
 	case *Secret:
-		*t = Secret(text)
+		if *t = Secret(text); isOtherVariableRef(text) {
+			ld.warn(key, msgUnreplacedPassword)
+		}
 	case *netip.Addr: // its UnmarshalText supports no templates and has errors unsuitable for operators
 		ld.decodeIP(key, trimmed, t)
 	case *Duration:

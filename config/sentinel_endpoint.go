@@ -69,7 +69,7 @@ func (ld *loader) checkSentinelEndpoints(bound []endpoint) {
 		}
 		for _, j := range append([]int{master}, replicas...) {
 			if !bound[i].isLoopback() && bound[j].isLoopback() && ld.Listeners[j].Announce == "" {
-				ld.warn(listenerKey(j, "address"), "is a loopback address, but the Sentinel endpoint "+l.Address+" gives it to clients on other machines; change it, or set announce")
+				ld.warn(listenerKey(j, "address"), "is a loopback address, but the Sentinel endpoint "+l.Address+" gives it to clients on other machines; change it, or set "+ld.advise(listenerKey(j, ""), "announce"))
 			}
 		}
 	}

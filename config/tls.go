@@ -12,9 +12,9 @@ import (
 // ServerTLS configures TLS for the clients of a listener. Without a certificate, clients connect in
 // plaintext.
 type ServerTLS struct {
-	CertFile     string `yaml:"cert_file"`      // PEM certificate, followed by any intermediates
-	KeyFile      string `yaml:"key_file"`       // PEM private key for CertFile
-	ClientCAFile string `yaml:"client_ca_file"` // PEM; if set, clients must present a certificate from one of these CAs
+	CertFile     string `yaml:"cert_file"`                // PEM certificate, followed by any intermediates
+	KeyFile      string `yaml:"key_file"`                 // PEM private key for CertFile
+	ClientCAFile string `yaml:"client_ca_file,omitempty"` // PEM; if set, clients must present a certificate from one of these CAs
 }
 
 // ClientTLS configures TLS for connections to Redis nodes or Sentinels.
@@ -154,6 +154,29 @@ func readCAPool(file string) (*x509.CertPool, error) {
 	return poolOf(authorities), nil
 }
 
+// warnEmptyTLS warns about tls sections of the file that leave TLS off without saying so. They often
+// come from an unfilled template.
+func (ld *loader) warnEmptyTLS() {
+	warn := func(section, fix string, isOn bool, names ...string) {
+		for _, name := range names {
+			if key := section + name; ld.keyLines[key] != 0 && !isOn && ld.origin[section+".enabled"] == "" {
+				ld.warn(key, "has no value, so these connections do not use TLS; "+fix+", or remove the key")
+				return
+			}
+		}
+	}
+	const enable = "write tls: true"
+	warn("sentinel.tls", enable, ld.Sentinel.TLS.Enabled, ".ca_file", ".cert_file", "")
+	warn("redis.tls", enable, ld.Redis.TLS.Enabled, ".ca_file", ".cert_file", "")
+	for i, l := range ld.Listeners {
+		section := listenerKey(i, "tls")
+		warn(section, "set cert_file and key_file", l.TLS.On(), ".cert_file", ".key_file", ".client_ca_file", "")
+		if key := section + ".client_ca_file"; l.TLS.On() && l.TLS.ClientCAFile == "" && ld.keyLines[key] != 0 {
+			ld.warn(key, "has no value, so clients need no certificate; set it, or remove the key")
+		}
+	}
+}
+
 // checkServerTLS checks that the configured files can be loaded.
 func (ld *loader) checkServerTLS(key string, t ServerTLS) {
 	if t.On() && ld.checkKeyPair(key, t.CertFile, t.KeyFile, true) {
@@ -173,7 +196,7 @@ func (ld *loader) checkClientTLS(key string, t *ClientTLS) {
 		checkOneOf(ld, key+".verify", &t.Verify, VerifyFull, VerifyCA)
 	}
 	if t.Verify == VerifyCA && t.CAFile == "" {
-		ld.errorf(key+".verify", "ca needs %s.ca_file, because with the system's CAs it would accept the certificate of any public server; set ca_file to the CA that signed the servers' certificates", key)
+		ld.errorf(key+".verify", "ca needs %s.ca_file, because with the system's CAs it would accept the certificate of any public server; set %s to the CA that signed the servers' certificates", key, ld.advise(key+".", "ca_file"))
 	}
 	caOK, pairOK := ld.checkCAFile(key+".ca_file", t.CAFile), ld.checkKeyPair(key, t.CertFile, t.KeyFile, false)
 	if !caOK || !pairOK {

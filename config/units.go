@@ -47,6 +47,23 @@ func (d Duration) bareLimit() float64 {
 	return min(100*time.Duration(d).Seconds(), 10000)
 }
 
+// likelyMilliseconds gives, by the last name of a key, the smallest number without a unit that was
+// probably meant as milliseconds. Numbers below bareLimit were released as seconds, so they only warn.
+var likelyMilliseconds = map[string]float64{
+	"acknowledge_timeout": 50, "max_unreplicated": 50, "max_wait": 100, "fail_fast_after": 100, "fence_timeout": 100,
+}
+
+// warnBareDuration warns if d, which was written without a unit, is surprisingly long.
+func (ld *loader) warnBareDuration(key string, d Duration) {
+	limit, ok := likelyMilliseconds[key[strings.LastIndexByte(key, '.')+1:]]
+	if key == "sentinel.timeout" { // unlike drain.timeout
+		limit, ok = 50, true
+	}
+	if n := time.Duration(d).Seconds(); ok && n >= limit {
+		ld.warn(key, fmt.Sprintf("%[1]v has no unit and means %[1]v seconds; write %[1]vms for milliseconds, or %[1]vs", n))
+	}
+}
+
 var durationUnits = map[time.Duration][]string{
 	time.Microsecond:   {"us", "µs", "usec"},
 	time.Millisecond:   {"ms", "msec", "msecs", "millis", "millisecond", "milliseconds"},

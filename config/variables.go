@@ -14,7 +14,7 @@ var variableRef = regexp.MustCompile(`\$\{[A-Za-z_][A-Za-z0-9_]*\}`)
 
 // isOtherVariableRef matches the references of shells, Compose and Kubernetes, such as $NAME,
 // ${NAME:-default} and $(NAME).
-var isOtherVariableRef = regexp.MustCompile(`^\$(\{.*\}|\([A-Z_]+\)|[A-Z_]{2,})$`).MatchString
+var isOtherVariableRef = regexp.MustCompile(`^\$(\{.*\}|\([A-Za-z_][\w.-]*\)|[A-Z_]{2,})$`).MatchString
 
 const msgVariableForm = "only ${NAME} in the file is replaced by a variable"
 

@@ -27,7 +27,7 @@ type configInput struct {
 	flags config.Flags
 }
 
-// configAction defines the flags that run, check and doctor share. It returns an action that
+// configAction defines the flags of the commands that read a configuration. It returns an action that
 // passes them, and the file operand, to next.
 func configAction(flags *flag.FlagSet, next func(context.Context, configInput, streams) int) action {
 	var in configInput
@@ -42,7 +42,7 @@ func configAction(flags *flag.FlagSet, next func(context.Context, configInput, s
 	singleFlag(flags, &in.flags.Listen, "listen", "`address` that clients connect to (default $HOLDFAST_LISTEN, or 0.0.0.0:6379)")
 	singleFlag(flags, &in.flags.Health, "health", "`address` for probes, metrics and the status page, or off (default $HOLDFAST_HEALTH, or "+config.Default().Health.Address+")")
 	singleFlag(flags, &in.flags.SentinelListen, "sentinel-listen", "add a Sentinel endpoint at this `address`, for clients that are configured for Sentinel (default $HOLDFAST_SENTINEL_LISTEN)")
-	flags.Func("set", "set any key of the configuration, as `KEY=VALUE`, such as failover.on_crash=request or acknowledge=1; overrides the file and variables; may be repeated", func(setting string) error {
+	flags.Func("set", "set any key, as `KEY=VALUE`, such as failover.on_crash=request or acknowledge=1; may be repeated. Other users can see flags, so put a password into a variable, such as HOLDFAST_REDIS_PASSWORD", func(setting string) error {
 		key, value, ok := strings.Cut(setting, "=")
 		if !ok || key == "" || strings.HasPrefix(key, "--") {
 			return errors.New("write KEY=VALUE without spaces, as in --set failover.on_crash=request")

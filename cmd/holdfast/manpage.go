@@ -77,8 +77,8 @@ wait for the new master.
 .B HOLDFAST_HEALTH
 The address of the health server (health.address). Commands that query a running holdfast connect to it.
 .TP
-.B HOLDFAST_SENTINELS, HOLDFAST_MASTER, ...
-Settings that replace the configuration file, or add to it.
+.B HOLDFAST_SENTINELS, HOLDFAST_MASTER, HOLDFAST_REDIS_PASSWORD, ...
+Settings that replace the configuration file, or add to it. config.example.yaml says how they are named.
 .SH FILES
 .TP
 .I /etc/holdfast/holdfast.yaml

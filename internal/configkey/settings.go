@@ -31,7 +31,7 @@ func (s Settings) All() iter.Seq2[string, string] {
 func (s Settings) Has(key string) bool {
 	key = Fold(key)
 	for written := range s.All() {
-		written = Fold(written)
+		written = Fold(strings.Replace(written, "[]", "[0]", 1))
 		// Without a prefix, redis is the top-level section and not that of the listener.
 		if key == written || key == written+".enabled" || key == Listener+written && !strings.HasPrefix(written, "redis.") {
 			return true
