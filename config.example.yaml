@@ -14,7 +14,7 @@
 #
 # A key can also be written with its path: "failover.on_crash: request".
 #
-# --set KEY=VALUE overrides a key: --set failover.on_crash=request, --set listeners[1].max_wait=2s
+# --set KEY=VALUE overrides a key: --set failover.on_crash=request, --set 'listeners[1].max_wait=2s'
 # or, if there is one listener, --set acknowledge=1.
 #
 # A variable sets a key that the file omits. An empty variable counts as unset. Its name is

@@ -70,7 +70,7 @@ func (ld *loader) compareListeners(variables []variable) {
 	for _, v := range variables {
 		name := strings.TrimPrefix(v.key, configkey.Listener)
 		for i, l := range ld.Listeners {
-			alone := ld.scratchCopy()
+			alone := *ld
 			alone.Listeners = []Listener{l}
 			key := listenerKey(i, name)
 			if ld.usedByListeners[v.name] || isEndpoint(l) || alone.agrees(v.key, ld.getenv(v.name)) {

@@ -94,8 +94,6 @@ func (ld *loader) applySetting(written, value string) {
 		fail(key, "can be set only in a file")
 	case field.Kind() == reflect.Slice && isSection(field.Type().Elem()):
 		fail(key, msgNameAnEntry, key)
-	case value == "": // as from an unset shell variable
-		fail(key, "has no value; write one after the =")
 	case hasSecondSetting(value): // not decoded, because an error would quote the other value
 		fail(key, "is followed by another setting; give each its own --set")
 	case strings.HasPrefix(ld.origin[key], "--") && !ld.hasError[key]:

@@ -66,7 +66,6 @@ func TestSetErrors(t *testing.T) {
 		{oneListener, "redis.password:hunter2=x", `redis."password:...": unknown key; valid keys here: username, password, password_file, tls, admin`},
 		{oneListener, "on_crash=request", "on_crash: unknown key; write its whole path: failover.on_crash"},
 		{oneListener, "redis=hunter2", "redis: is a section; add a dot and one of its keys: username, password, password_file, tls, admin"},
-		{oneListener, "password=", "listeners[0].password: has no value; write one after the ="},
 		{oneListener, "log.level=info,redis.password=hunter2", "log.level: is followed by another setting; give each its own --set"},
 		{oneListener, "mode=shared,password=hunter2", "listeners[0].mode: is followed by another setting; give each its own --set"},
 		{oneListener, "mode=shared listeners[0].mode=tunnel", "listeners[0].mode: is also set by --set; remove one"},

@@ -47,6 +47,9 @@ func configAction(flags *flag.FlagSet, next func(context.Context, configInput, s
 		if !ok || key == "" || strings.HasPrefix(key, "--") {
 			return errors.New("write KEY=VALUE without spaces, as in --set failover.on_crash=request")
 		}
+		if value == "" { // as from an unset shell variable
+			return errors.New("the value after the = is missing")
+		}
 		in.flags.Set = in.flags.Set.With(key, value)
 		return nil
 	})

@@ -37,6 +37,7 @@ func TestRunCheckAndDoctorTakeTheSameArguments(t *testing.T) {
 		"--set log.level=debug":                                   inFile,
 		"--set redis.password hunter2":                            "write KEY=VALUE",
 		"--set redis.password:hunter2":                            "write KEY=VALUE",
+		"--set redis.password= hunter2":                           "the value after the = is missing",
 		"--set --master=m":                                        "write KEY=VALUE",
 		"--set log.level=info redis.password=hunter2":             "put --set before each",
 		"-c FILE FILE":                                            "two configuration files",

@@ -13,8 +13,8 @@ virtual addresses move to another node, and busy clients get drain.timeout to fi
 Then the listeners close, and each client is closed as soon as it has no command in
 flight. A second signal stops holdfast immediately.
 
-Settings come from a file, from variables and from flags, which override both. Each key
-of the file works with --set, and has a variable: redis.password is
+Settings come from a file, from variables and from flags, which override both. The keys
+of the file also work with --set and as variables: redis.password is
 HOLDFAST_REDIS_PASSWORD, and a listener's acknowledge is HOLDFAST_LISTEN_ACKNOWLEDGE.
 
 SIGHUP reloads: holdfast starts the installed binary, which reads the configuration
@@ -29,8 +29,8 @@ Signals:
 const examplesRun = `holdfast run -c /etc/holdfast/holdfast.yaml
 # Without a configuration file:
 holdfast run --sentinel 10.0.0.1,10.0.0.2,10.0.0.3 --master mymaster --listen 127.0.0.1:6379
-# With a password for Redis, and another key:
-HOLDFAST_REDIS_PASSWORD=secret holdfast run --sentinel 10.0.0.1 --master mymaster --set failover.on_crash=request
+# With the password of Redis in HOLDFAST_REDIS_PASSWORD, and another key:
+holdfast run --sentinel 10.0.0.1 --master mymaster --set failover.on_crash=request
 # Also serve clients that are configured for Sentinel:
 holdfast run -c /etc/holdfast/holdfast.yaml --sentinel-listen 127.0.0.1:26380`
 
