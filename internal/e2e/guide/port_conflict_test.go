@@ -37,7 +37,7 @@ func TestAddressIsNotTakenWhilePortIsInUse(t *testing.T) {
 	if out, code := n2.shell("holdfast reload"); code == 0 || !strings.Contains(out, "address already in use") {
 		t.Errorf("reload exits with %d: %s", code, out)
 	}
-	troubles, _ := n2.awaitDoctor("listener-unbound", "vip-bypassed")
+	troubles, _ := n2.awaitDoctor("listener-unbound", "vip-bypassed", "vip-fault", "reload-failed")
 	if owners := env.owners.Current(); len(owners) > 0 {
 		t.Fatalf("%v has the address", owners)
 	}
@@ -48,7 +48,7 @@ func TestAddressIsNotTakenWhilePortIsInUse(t *testing.T) {
 	kill(&n2.redis)
 	n2.startRedis()
 	env.await("n2 is a replica", func() error { return n2.checkReplicaOf(n1) })
-	n2.awaitDoctor()
+	n2.awaitDoctor("reload-failed")
 
 	// A reload in which the old process has the port is no conflict, and neither is one that fails.
 	start := time.Now()
@@ -79,7 +79,7 @@ func TestHoldfastBesideKeepalivedOnOwner(t *testing.T) {
 	start := time.Now()
 	n1.startHoldfastUnit()
 	n1.awaitRouter(vip.Fault, "stop keepalived")
-	if troubles, _ := n1.awaitDoctor("listener-unbound", "vip-bypassed"); troubles["vip-bypassed"].Command != "" {
+	if troubles, _ := n1.awaitDoctor("listener-unbound", "vip-bypassed", "vip-fault"); troubles["vip-bypassed"].Command != "" {
 		t.Errorf("doctor proposes a command that would cut off the application: %s", troubles["vip-bypassed"].Command)
 	}
 	env.app.awaitProgress()
