@@ -73,7 +73,7 @@ func (ld *loader) compareListeners(variables []variable) {
 			alone := *ld
 			alone.Listeners = []Listener{l}
 			key := listenerKey(i, name)
-			if ld.usedByListeners[v.name] || isEndpoint(l) || alone.agrees(v.key, ld.getenv(v.name)) {
+			if isEndpoint(l) || alone.agrees(v.key, ld.getenv(v.name)) {
 				continue
 			}
 			if ld.origin[key] != "" {

@@ -75,3 +75,19 @@ func TestOneOfSeveralListenersMayReferToAListenerVariable(t *testing.T) {
 		t.Errorf("%v\nerror: %v", c, err)
 	}
 }
+
+func TestReferenceToAVariableKeepsItsReleasedMeaning(t *testing.T) {
+	variables := env{"HOLDFAST_HOLD_MAX_WAIT": "2s", "HOLDFAST_DRAIN_TIMEOUT": "2000", "HOLDFAST_REDIS_PASSWORD": "p"}
+	file := strings.Replace(twoListeners, "m}]", `m, max_wait: "${HOLDFAST_HOLD_MAX_WAIT}", password: "${HOLDFAST_REDIS_PASSWORD}"}]`, 1) +
+		"\ndrain.timeout: ${HOLDFAST_DRAIN_TIMEOUT}ms\n"
+	c, err := Parse([]byte(file), variables.get)
+	if err != nil || c.Hold.MaxWait != Auto || c.Drain.Timeout.String() != "2s" || c.Redis.Password != "p" {
+		t.Errorf("%v\nerror: %v", c, err)
+	}
+
+	// The first listener would have no password.
+	file = strings.Replace(twoListeners, "m}]", `m, password: "${HOLDFAST_LISTEN_PASSWORD}"}]`, 1)
+	if _, err := Parse([]byte(file), env{"HOLDFAST_LISTEN_PASSWORD": "p"}.get); err == nil || !strings.HasPrefix(err.Error(), "listeners[0].password:") {
+		t.Errorf("error: %v", err)
+	}
+}

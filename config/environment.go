@@ -31,7 +31,7 @@ func (ld *loader) applyEnvironment() {
 	var names []string
 	for _, v := range allVariables() {
 		switch {
-		case ld.getenv(v.name) == "":
+		case ld.getenv(v.name) == "", ld.referenced[v.name] && !alwaysApplies.MatchString(v.name):
 		case strings.HasPrefix(v.key, configkey.Listener):
 			ofListener, names = append(ofListener, v), append(names, v.name)
 		default:
@@ -50,6 +50,11 @@ func (ld *loader) applyEnvironment() {
 		ld.applyVariable(v)
 	}
 }
+
+// alwaysApplies matches the variables of release 6eed6d8. A file of that time may use any other
+// name as ${NAME} for its own purpose, so such a variable does not also set its key.
+var alwaysApplies = regexp.MustCompile(`^HOLDFAST_(SENTINELS|RELEASE|HEALTH|LOG_LEVEL|MASTER|TRUST|ANNOUNCE|` +
+	`(SENTINEL|REDIS)_(USERNAME|PASSWORD(_FILE)?|TLS\w*)|LISTEN(_PASSWORD(_FILE)?|_TLS_\w+)?)$`)
 
 func (ld *loader) applyVariable(v variable) {
 	switch origin := ld.origin[v.key]; {

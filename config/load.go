@@ -125,7 +125,7 @@ func newLoader(c Config, getenv func(name string) string) *loader {
 		Config: c, getenv: getenv,
 		origin: make(map[string]string), keyLines: make(map[string]int), hasError: make(map[string]bool),
 		redactors: make(map[string]*strings.Replacer), aliased: make(map[*yaml.Node]bool), bareNumbers: make(map[string]bool),
-		splitLists: make(map[string][]string), usedByListeners: make(map[string]bool),
+		splitLists: make(map[string][]string), referenced: make(map[string]bool),
 	}
 }
 
@@ -161,7 +161,7 @@ type loader struct {
 	getenv           func(name string) string
 	noExpand         bool                         // do not expand variables in the value being decoded
 	hasUnsetVariable bool                         // a value refers to an unset variable
-	usedByListeners  map[string]bool              // variables that the file's listeners refer to
+	referenced       map[string]bool              // variables that the file refers to
 	redactors        map[string]*strings.Replacer // key -> replacer that removes its expanded value from errors
 }
 

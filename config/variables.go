@@ -32,9 +32,7 @@ func (ld *loader) expandedText(key string, n *yaml.Node) (string, bool) {
 	var unset []string
 	text := variableRef.ReplaceAllStringFunc(raw, func(ref string) string {
 		name := ref[len("${") : len(ref)-len("}")]
-		if strings.HasPrefix(key, "listeners") {
-			ld.usedByListeners[name] = true
-		}
+		ld.referenced[name] = true
 		if value := ld.getenv(name); !ld.spend(len(value)) {
 			return ""
 		} else if value != "" {
