@@ -11,6 +11,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"holdfast/cmd/holdfast/internal/recipe"
@@ -44,8 +45,8 @@ func initCommand(flags *flag.FlagSet) action {
 	})
 	var output string
 	flags.Func("o", "write the configuration to this `file`, which must not exist", func(value string) error {
-		if output = value; value == "" {
-			return errors.New("the name is empty")
+		if output = value; value == "" || value == "-" {
+			return errors.New("name a file, or leave out -o to print the configuration")
 		}
 		return checkNotAFlag(value)
 	})
@@ -57,7 +58,8 @@ func initCommand(flags *flag.FlagSet) action {
 		if _, err := os.Lstat(output); err == nil { // before the cluster is queried
 			return out.report(existsError(output))
 		}
-		input := recipe.Input{Use: use, IsSet: in.isSet}
+		_, notAPort := strconv.Atoi(cmp.Or(in.flags.Listen, os.Getenv("HOLDFAST_LISTEN")))
+		input := recipe.Input{Use: use, OnlyPort: notAPort == nil, IsSet: in.isSet}
 		var err error
 		if input.Config, input.FindMaster, err = in.loadWithoutMaster(); err != nil {
 			printConfigErrors(in.file, err, out)

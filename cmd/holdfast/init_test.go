@@ -132,6 +132,15 @@ func TestInitWritesOnlyANewFile(t *testing.T) {
 	expectInitError(t, exitUsage, "must be cache, sessions or queue", "--for", "jobs")
 	expectInitError(t, exitUsage, "--sentinel", "--for", "cache")
 
+	// A port alone does not open a Redis without a password to the network.
+	_, port, _ := strings.Cut(c.Nodes[0].Addr, ":")
+	if cfg, out := mustInit(t, slices.Concat(args[:4], []string{"--listen", port})...); cfg.Listeners[0].Address != c.Nodes[0].Addr || !strings.Contains(out, "warning: another program listens") {
+		t.Errorf("with Redis' own port:\n%s", out)
+	}
+	if _, out := mustInit(t, slices.Concat(args[:4], []string{"--listen", "0.0.0.0:0"})...); !strings.Contains(out, "# Warning: anyone who reaches") {
+		t.Errorf("with all addresses:\n%s", out)
+	}
+
 	code, out, errOut := runCLI(t, append([]string{"init"}, args...)...)
 	if code != exitOK || !strings.Contains(out, "holdfast run -c '"+file+"'\n") || !strings.HasSuffix(out, "timeout of 3 s or more, so that it outlasts holdfast's wait.\n") {
 		t.Fatalf("exit code %d\nstdout: %s\nstderr: %s", code, out, errOut)

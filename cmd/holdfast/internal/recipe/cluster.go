@@ -36,8 +36,9 @@ type cluster struct {
 // dataNode is a Redis node. What it does not tell holdfast's login comes from a Sentinel.
 type dataNode struct {
 	addr       string
-	linked     bool // it replicates, and holdfast can reach it
-	priority   int  // replica-priority; 0 also if it is unknown
+	linked     bool   // it replicates, and holdfast can reach it
+	problem    string // why holdfast cannot query it
+	priority   int    // replica-priority; 0 also if it is unknown
 	version    node.Version
 	appendOnly string // yes, no, or "" if unknown
 }
@@ -54,10 +55,7 @@ func examine(ctx context.Context, cfg *config.Config, name string) (*cluster, er
 	for i := range c.replicas {
 		r := &c.replicas[i]
 		if err := c.askNode(ctx, cfg, r); err != nil {
-			r.linked = false
-			c.warnings = append(c.warnings, fmt.Sprintf("replica %s: %v; the settings do not count on it", r.addr, err))
-		} else if !r.linked {
-			c.warnings = append(c.warnings, fmt.Sprintf("replica %s is not in sync; the settings do not count on it", r.addr))
+			r.linked, r.problem = false, err.Error()
 		}
 	}
 	return c, nil

@@ -160,7 +160,11 @@ func givenSettings(cfg *config.Config, isSet func(key string) bool) (given []set
 				}
 			}
 		case isSet(key) || !reflect.DeepEqual(value.Interface(), usual.Interface()):
-			given = append(given, setting{key: key, value: value.Interface()})
+			s := setting{key: key, value: value.Interface()}
+			if n, ok := s.value.(config.Replicas); ok && n > 0 { // its text would be quoted
+				s.value = int(n)
+			}
+			given = append(given, s)
 		}
 	}
 	compare("", reflect.ValueOf(*cfg), reflect.ValueOf(config.Default()))

@@ -3,10 +3,13 @@
 package recipe
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -30,6 +33,7 @@ type Input struct {
 	Use        Use
 	Config     *config.Config
 	FindMaster bool                  // the master's name in Config is a placeholder
+	OnlyPort   bool                  // the listener's address was given without a host
 	IsSet      func(key string) bool // reports whether a flag or variable sets key, even to its default
 }
 
@@ -160,17 +164,20 @@ func (b *builder) addListener() string {
 	l := b.Config.Listeners[0]
 	restricted := l.Password != "" || l.TLS.ClientCAFile != "" || len(l.Networks) > 0
 	open := (b.cluster.isOpen || l.Trust) && !restricted
-	address, why := l.Address, "Where applications connect."
-	if !b.isGiven(listener + "address") {
-		host := "0.0.0.0"
-		if open {
-			host, why = "127.0.0.1", "Where applications connect: only from this machine, because they need no password."
-		}
-		if address = b.ports.pick(host, 6379); !strings.HasSuffix(address, ":6379") {
+	host, port := splitAddress(l.Address)
+	address, why, isGiven := l.Address, "Where applications connect.", b.isGiven(listener+"address")
+	if open && (!isGiven || b.OnlyPort) {
+		host, why = "127.0.0.1", "Where applications connect: only from this machine, because they need no password."
+		address = net.JoinHostPort(host, strconv.Itoa(port))
+	} else if open && !isLoopback(address) {
+		b.note("anyone who reaches " + address + " can use Redis without a password")
+	}
+	if !isGiven {
+		if address = b.ports.pick(host, port); !strings.HasSuffix(address, ":6379") {
 			why += " Port 6379 is taken."
 		}
-	} else if open && !isLoopback(address) {
-		b.cluster.warnings = append(b.cluster.warnings, "anyone who reaches "+address+" can use Redis without a password")
+	} else if !b.ports.isFree(address) {
+		b.cluster.warnings = append(b.cluster.warnings, "another program listens on "+address+"; unless that is holdfast, choose another address with --listen")
 	}
 	b.set(listener+"address", address, why)
 	b.set(listener+"master", b.cluster.name, "The master's name in Sentinel.")
@@ -180,12 +187,15 @@ func (b *builder) addListener() string {
 // addUse adds the keys that depend on the use.
 func (b *builder) addUse() {
 	c := b.cluster
-	acknowledges := b.Config.Listeners[0].Acknowledge != config.AckMaster
+	for _, r := range c.replicas {
+		if !r.linked {
+			b.note(fmt.Sprintf("these settings do not count on replica %s: %s", r.addr, cmp.Or(r.problem, "it is not in sync")))
+		}
+	}
 	if b.Use == Cache {
 		b.choose(listener+"fail_fast_after", "2s", "In an outage, commands fail at once, so pages do not hang. A switchover is shorter.")
-	} else if !b.isGiven(listener + "acknowledge") {
-		acknowledges = b.addAcknowledge()
 	}
+	acknowledges := b.addAcknowledge()
 
 	const key = "failover.on_crash"
 	switch {
@@ -201,17 +211,25 @@ func (b *builder) addUse() {
 	}
 }
 
-// addAcknowledge reports whether the cluster can confirm writes.
+// addAcknowledge reports whether replicas confirm writes.
 func (b *builder) addAcknowledge() bool {
 	const key = listener + "acknowledge"
 	c, item := b.cluster, map[Use]string{Sessions: "login or logout", Queue: "job"}[b.Use]
-	candidates := len(c.candidates())
+	given := b.Config.Listeners[0].Acknowledge
+	candidates, needed := len(c.candidates()), max(int(given), 1)
+	obstacle := c.cannotAcknowledge
+	if candidates < needed {
+		obstacle = "too few replicas could confirm writes"
+	}
 	switch {
-	case candidates == 0:
-		b.omit(key, "no replica could confirm writes")
+	case given != config.AckMaster && obstacle != "":
+		b.note("acknowledge cannot work yet, because " + obstacle)
+		return true
+	case given != config.AckMaster:
+	case b.isGiven(key), b.Use == Cache:
 		return false
-	case c.cannotAcknowledge != "":
-		b.omit(key, c.cannotAcknowledge)
+	case obstacle != "":
+		b.omit(key, obstacle)
 		return false
 	case len(c.replicas) > 1 && c.prioritiesDiffer():
 		b.set(key, "all", "So that a "+item+" survives a crash. The priorities differ, so every replica must have it.")
@@ -221,8 +239,8 @@ func (b *builder) addAcknowledge() bool {
 	if b.Use == Queue {
 		b.choose(key+"_timeout", "10s", "A slow replica delays a job instead of failing it.")
 	}
-	if candidates == 1 {
-		b.choose(key+"_without", config.Continue, "With one replica, none is left after a crash. Writes then go on unconfirmed.")
+	if candidates == needed {
+		b.choose(key+"_without", config.Continue, "After a crash, too few replicas are left. Writes then go on unconfirmed.")
 	} else if b.Use == Sessions {
 		b.choose(key+"_without", config.Continue, "If no replica is left, users can still log in.")
 	}
@@ -231,9 +249,13 @@ func (b *builder) addAcknowledge() bool {
 
 // omit records that the recipe lacks a key in this cluster.
 func (b *builder) omit(key, reason string) {
-	note := fmt.Sprintf("%s is left out, because %s", strings.TrimPrefix(key, listener), reason)
-	b.notes = append(b.notes, note+".")
-	b.cluster.warnings = append(b.cluster.warnings, note)
+	b.note(fmt.Sprintf("%s is left out, because %s", strings.TrimPrefix(key, listener), reason))
+}
+
+// note adds a warning that also stays in the file.
+func (b *builder) note(text string) {
+	b.notes = append(b.notes, "Warning: "+text+".")
+	b.cluster.warnings = append(b.cluster.warnings, text)
 }
 
 // addWorkerListener adds a listener like the first, for workers that exit on an error reply.

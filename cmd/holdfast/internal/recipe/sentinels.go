@@ -95,12 +95,15 @@ func askSentinel(ctx context.Context, cfg *config.Config, addr, name string) (se
 		err = node.StripAddrs(err)
 	case strings.HasPrefix(err.Error(), "ERR unknown command"):
 		err = errors.New("this is not a Sentinel; Sentinels usually have port 26379")
-	case node.LoginRefused(err) && strings.HasSuffix(addr, ":6379"):
-		err = errors.New("it refuses the login, and 6379 is the port of Redis; Sentinels usually have port 26379")
-	case node.LoginRefused(err) && cfg.Sentinel.Password == "":
-		err = errors.New("it needs a password; set HOLDFAST_SENTINEL_PASSWORD, and for an ACL user also HOLDFAST_SENTINEL_USERNAME")
 	case node.LoginRefused(err):
-		err = fmt.Errorf("it refuses the login (%w); check HOLDFAST_SENTINEL_PASSWORD and HOLDFAST_SENTINEL_USERNAME, or their keys", err)
+		advice := "it needs a password; set HOLDFAST_SENTINEL_PASSWORD, and for an ACL user also HOLDFAST_SENTINEL_USERNAME"
+		if cfg.Sentinel.Password != "" {
+			advice = fmt.Sprintf("it refuses the login (%v); check HOLDFAST_SENTINEL_PASSWORD and HOLDFAST_SENTINEL_USERNAME, or their keys", err)
+		}
+		if _, port := splitAddress(addr); port != 26379 { // a Redis node gives the same reply
+			advice += "; and check that this is a Sentinel, whose usual port is 26379"
+		}
+		err = errors.New(advice)
 	case rights.IsForbidden(err):
 		err = fmt.Errorf("%w; \"holdfast acl\" prints the rights to grant", err)
 	}
