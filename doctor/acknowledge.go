@@ -12,9 +12,6 @@ import (
 
 // This file checks the rights that acknowledge and max_unreplicated need.
 
-// ackChannel is the channel that the proxy publishes to when it asks for confirmations.
-const ackChannel = "holdfast:wait"
-
 // ackCheck is a listener that asks for confirmations, and the login with which it does.
 type ackCheck struct {
 	listener config.Listener
@@ -33,7 +30,7 @@ func ackChecksOf(cfg *config.Config) map[string][]ackCheck {
 	checks := make(map[string][]ackCheck)
 	for _, l := range cfg.Listeners {
 		if l.Acknowledge != config.AckMaster || l.MaxUnreplicated > 0 {
-			checks[l.Master] = append(checks[l.Master], ackCheck{l, cfg.LoginFor(l)})
+			checks[l.Master] = append(checks[l.Master], ackCheck{l, rights.ListenerLogin(cfg, l)})
 		}
 	}
 	return checks
@@ -64,7 +61,7 @@ func tryAckCommands(c *node.Conn, confirmsReads, serving bool) error {
 			return err
 		}
 	}
-	barrier := []string{"SPUBLISH", ackChannel, ""}
+	barrier := []string{"SPUBLISH", rights.AckChannel, ""}
 	if confirmsReads && c.Greeting.Version().Major < 7 {
 		barrier = []string{"SCRIPT", "LOAD", ""}
 	}
@@ -93,7 +90,7 @@ func isUnknownToNode(err error) bool {
 
 // checkAckRights reports the listeners that get no confirmations from n, now or after a failover.
 func (s Snapshot) checkAckRights(l *troubleList, m sentinel.MasterStats, n Node) {
-	const remedy = "holdfast's own login (redis.username, redis.password) needs +role +wait and, since Redis 7, +spublish &" + ackChannel + " on every node"
+	remedy := "holdfast's own login (" + rights.LoginKeys + ") needs " + strings.Join(rights.Acknowledge.Rules, " ") + ` on every node; "holdfast acl" prints the commands`
 	for _, r := range n.ackRefusals {
 		consequence := "writes are refused"
 		if r.continues {

@@ -69,7 +69,7 @@ func TestACLCommandIsShellQuoted(t *testing.T) {
 	d.cfg.Sentinel.Timeout = config.Duration(time.Minute)
 	l := &troubleList{}
 	checkSentinelCommands(t.Context(), l, d.cfg, sentinel.Stats{Sentinels: []sentinel.SentinelStats{{Address: d.Sentinels[0].Addr, Connected: true}}}, "mymaster")
-	expectArgs(t, l.troubles, "rights-missing", "<SETUSER><r&d><+sentinel|ckquorum><+sentinel|failover>")
+	expectArgs(t, l.troubles, "rights-missing", "<SETUSER><r&d><+info><+sentinel|myid>")
 }
 
 // Any master name, address or user must reach the command as a single shell argument.

@@ -75,9 +75,7 @@ func examine(ctx context.Context, cfg *config.Config, running bool, taken []stri
 	for _, n := range s.Nodes {
 		poller.checkNodeACL(ctx, l, n)
 		poller.checkBypass(ctx, l, cfg, n)
-		if s.requestsFailovers() {
-			poller.checkLeaseRights(ctx, l, n)
-		}
+		poller.checkNodeRights(ctx, l, cfg, n, slices.ContainsFunc(s.Sentinel.Masters, func(m sentinel.MasterStats) bool { return m.View.Master == n.Address }))
 	}
 	// The remedies for a Sentinel do not apply to an endpoint.
 	others := slices.DeleteFunc(s.Troubles(), func(t Trouble) bool { return l.has("sentinel-is-holdfast", t.About) })
@@ -104,7 +102,9 @@ func idleProxyStats(cfg *config.Config, stats sentinel.Stats) (st proxy.Stats) {
 	}
 	for _, m := range stats.Masters {
 		traffic := proxy.MasterStats{Name: m.View.Name, MaxWait: cfg.Hold.Wait(m.DownAfter).Seconds()}
-		if m.View.Serving() && !m.View.Proven && cfg.LogsInForClients(traffic.Name) {
+		if m.View.Serving() && !m.View.Proven && slices.ContainsFunc(cfg.Listeners, func(l config.Listener) bool {
+			return l.Master == traffic.Name && (l.Trust || l.Password != "") && l.Role != config.RoleSentinel && cfg.LoginFor(l) == cfg.Masters()[l.Master]
+		}) { // checkNodeRights tests the other logins
 			traffic.Barred, traffic.Trouble = true, m.LastProbe
 		}
 		st.Masters = append(st.Masters, traffic)

@@ -2,15 +2,11 @@ package doctor
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"holdfast/config"
-	"holdfast/internal/rights"
-	"holdfast/node"
 	"holdfast/sentinel"
 )
 
@@ -74,54 +70,4 @@ func (s Snapshot) checkRestart(l *troubleList, m sentinel.MasterStats, n Node) {
 		trouble.addText(", or set failover.on_crash: request (docs/crashes.md) together with "+syncDelay, minSyncDelay)
 	}
 	s.suggestAppendOnly(trouble, m, n)
-}
-
-// leaseChannel is the channel whose subscription lets one holdfast at a time request a failover.
-const leaseChannel = "holdfast:failover"
-
-// checkLeaseRights checks that holdfast's login may examine n and take the lease on it. The master
-// is checked too, because it is a replica after the next failover.
-func (p *NodePoller) checkLeaseRights(ctx context.Context, l *troubleList, n Node) {
-	if n.Fault != "" {
-		return // reported as another trouble
-	}
-	err := p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, func(c *node.Conn) error {
-		// One at a time, so that SUBSCRIBE is sent only once MULTI has succeeded. It is only queued,
-		// and discarded with the connection.
-		for _, command := range [][]string{{"INFO", "replication"}, {"MULTI"}, {"EXEC"}, {"MULTI"}, {"PUBSUB", "NUMSUB", leaseChannel}, {"SUBSCRIBE", leaseChannel}} {
-			if _, err := c.Do(command...); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if rights.IsForbidden(err) {
-		l.add("request-forbidden", n.Master, n.Address, "holdfast could not request a failover of %s (failover.on_crash: request) while %s is a replica, because that node refuses a command (%v); "+
-			"holdfast's login (redis.username, redis.password) needs +info +multi +exec +pubsub|numsub +subscribe &%s", n.Master, n.Address, err, leaseChannel)
-	} else if missing := p.missingRestartRights(ctx, n); len(missing) > 0 {
-		l.add("request-forbidden", n.Master, n.Address, "holdfast could not pause or demote %s if it restarts as master of %s (failover.on_crash: request), so writes that bypass holdfast could be lost; "+
-			"holdfast's login (redis.username, redis.password) needs %s", n.Address, n.Master, strings.Join(missing, " "))
-	}
-}
-
-// missingRestartRights returns the rights that holdfast lacks to pause and demote n.
-func (p *NodePoller) missingRestartRights(ctx context.Context, n Node) (missing []string) {
-	for _, need := range []struct{ right, command string }{
-		{"+client|pause", "CLIENT PAUSE 0"}, {"+client|kill", "CLIENT KILL TYPE normal"}, {"+replicaof", "REPLICAOF NO ONE"}, {"+config|rewrite", "CONFIG REWRITE"},
-	} {
-		check := func(c *node.Conn) error { return rights.CheckCommands(c, strings.Fields(need.command)) }
-		if rights.IsForbidden(p.servers.WithConn(ctx, n.Address, p.logins[n.Master], p.timeout, check)) {
-			missing = append(missing, need.right)
-		}
-	}
-	return missing
-}
-
-// checkFailoverRight checks that holdfast's user may send SENTINEL FAILOVER on c.
-func checkFailoverRight(l *troubleList, cfg config.Sentinel, c *node.Conn, master, addr string) {
-	if err := rights.CheckSentinel(c, "FAILOVER"); rights.IsForbidden(err) {
-		trouble := l.add("request-forbidden", master, addr, "Sentinel %s: user %s may not request a failover (%v), which failover.on_crash: request needs; grant it as a user that may run ACL SETUSER",
-			addr, cmp.Or(cfg.Username, "default"), err)
-		suggestSwitchoverRights(trouble, cfg, addr)
-	}
 }

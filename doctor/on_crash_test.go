@@ -57,7 +57,7 @@ func TestMissingRightsForRequestsAreReported(t *testing.T) {
 	d.do(d.Sentinels, "ACL", "SETUSER", "lean", "on", ">word", "&*", "+@all")
 	d.cfg.Redis.Login = config.Login{Username: "lean", Password: "word"}
 	d.cfg.Sentinel.Login = d.cfg.Redis.Login
-	d.waitForTroubles("request-forbidden needs +client|pause +client|kill +replicaof +config|rewrite")
+	d.waitForTroubles("request-forbidden could not pause or demote "+replica[0].Addr, "request-forbidden +client|kill", "request-forbidden +client|pause +replicaof +config|rewrite")
 	d.do(d.Nodes, "ACL", "SETUSER", "lean", "+client|pause", "+client|kill", "+replicaof", "+config|rewrite")
 	if got := d.find("request-forbidden"); got != "" {
 		t.Errorf("with all rights: %s", got)

@@ -223,18 +223,3 @@ func (s Snapshot) suggestFailover(t *Trouble, m sentinel.MasterStats) {
 		t.setCommand(shellf("%s SENTINEL FAILOVER %s", s.sentinelCLI().at(down[leader].sentinelAddr), m.View.Name))
 	}
 }
-
-func suggestSwitchoverRights(t *Trouble, cfg config.Sentinel, sentinelAddr string) {
-	suggestSentinelRights(t, cfg, sentinelAddr, "+sentinel|ckquorum", "+sentinel|failover")
-}
-
-// suggestSentinelRights suggests granting holdfast's Sentinel user rules, which must be constants. That
-// user may not change its own rights, so the command logs in as default. A Sentinel does not tell
-// whether it has an aclfile, except in its reply to ACL SAVE.
-func suggestSentinelRights(t *Trouble, cfg config.Sentinel, sentinelAddr string, rules ...string) {
-	cli := newRedisCLI(cfg.TLS, config.Login{Username: "default"})
-	t.setCommand(cli.script(
-		shellf(`%s ACL SETUSER %s "`+strings.Join(rules, `" "`)+`"`, cli.step(sentinelAddr), cmp.Or(cfg.Username, "default")),
-		shellf(`if %[1]s ACL SAVE 2>&1 | grep -q "not configured"; then %[1]s SENTINEL FLUSHCONFIG; else %[1]s ACL SAVE; fi`, cli.step(sentinelAddr)),
-	))
-}

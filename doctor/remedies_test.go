@@ -304,7 +304,6 @@ func TestRightsRemedyIsSaved(t *testing.T) {
 		d := deploy(t, redistest.Options{Sentinels: 1, SentinelConf: []string{line}})
 		d.cfg.Sentinel.Login = config.Login{Username: "lean", Password: "secret"}
 		d.paste("bash", d.awaitCommand("rights-missing", "SETUSER"), "\n")
-		d.paste("bash", d.awaitCommand("rights-missing", "+sentinel|set"), "\n")
 		d.crash(d.Sentinels...)
 		for _, rule := range []string{"+sentinel|failover", "+sentinel|set", "+sentinel|reset"} {
 			d.expectReply(d.Sentinels, rule, "ACL", "GETUSER", "lean")

@@ -38,7 +38,7 @@ func FuzzDamagedReplies(f *testing.F) {
 			}
 			for _, n := range s.Nodes {
 				p.checkNodeACL(t.Context(), l, n)
-				p.checkLeaseRights(t.Context(), l, n)
+				p.checkNodeRights(t.Context(), l, &cfg, n, true)
 				if _, err := p.querySockets(t.Context(), n); mutator.Intact && (err != nil || n.Fault != "" || n.Clients != 3) {
 					t.Errorf("with intact replies: %+v, %v", n, err)
 				}

@@ -66,9 +66,14 @@ func printNodeACL(out streams, cfg *config.Config) {
 		}
 	}
 	for _, g := range grants {
+		if keys := cfg.Redis.TLS.Keys(); g.Login == (config.Login{}) && keys != nil && keys.Current().Certificate != nil && slices.ContainsFunc(cfg.Listeners, func(l config.Listener) bool {
+			return l.Trust && cfg.LoginFor(l) == g.Login
+		}) {
+			g.Login.Username = keys.Current().Certificate.Leaf.Subject.CommonName // as with tls-auth-clients-user CN
+		}
 		printGrant(out, "every node of "+strings.Join(g.masters, ", "), g.Login, "redis.admin", g.Features)
 		for _, l := range cfg.Listeners {
-			if (l.Trust || l.Password != "") && g.Login.Password != "" && cfg.LoginFor(l).Password != "" && aclUser(cfg.LoginFor(l)) == aclUser(g.Login) {
+			if rights.SharesUser(cfg, l, g.Login) && slices.Contains(g.masters, l.Master) && !slices.Equal(g.Features, []*rights.Feature{rights.CertificateUser}) {
 				fmt.Fprintf(out.err, "# Warning: the clients of %s act as this user too. To keep these rights from them, set redis.admin to another user.\n", l.Address)
 			}
 		}

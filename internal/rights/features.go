@@ -20,9 +20,10 @@ type Feature struct {
 type loginKind uint8
 
 const (
-	masterLogin   loginKind = iota // see config.Config.Masters
-	listenerLogin                  // see ListenerLogin
-	sharedLogin                    // the top-level one, or else masterLogin
+	masterLogin      loginKind = iota // see config.Config.Masters
+	listenerLogin                     // see ListenerLogin
+	sharedLogin                       // see SharedLogin
+	certificateLogin                  // none, even with redis.admin
 )
 
 // The channels that holdfast uses on the nodes.
@@ -35,10 +36,10 @@ var leaseRules = []string{"+info", "+multi", "+exec", "+pubsub|numsub", "+subscr
 
 // The features that use the nodes.
 var (
-	Routing = &Feature{Name: "checking a node's role and reading its command table", Rules: []string{"+info", "+command", "+config|get"}}
-	Scripts = &Feature{Name: "loading scripts into a new master", Rules: []string{"+info", "+script|exists", "+script|load"},
-		usedBy: parsesCommands, login: sharedLogin}
-	Unblocking = &Feature{Name: "ending blocking commands when holdfast stops", Rules: []string{"+client|unblock"},
+	Routing        = &Feature{Name: "checking a node's role and reading its command table", Rules: []string{"+info", "+command", "+config|get"}}
+	Scripts        = &Feature{Name: "loading scripts into a new master", Rules: []string{"+script|load"}, usedBy: parsesCommands}
+	FlushedScripts = &Feature{Name: "noticing flushed scripts", Rules: []string{"+info", "+script|exists"}, usedBy: parsesCommands, login: sharedLogin}
+	Unblocking     = &Feature{Name: "ending blocking commands when holdfast stops", Rules: []string{"+client|unblock"},
 		usedBy: parsesCommands, login: listenerLogin}
 	PausedWrites = &Feature{Name: "resending writes that were paused before a failover", Rules: []string{"+info", "+multi", "+exec", "+client|list", "+client|kill"},
 		usedBy: parsesCommands, login: listenerLogin}
@@ -58,12 +59,13 @@ var (
 		usedBy: func(_ *config.Config, l config.Listener) bool {
 			return l.Acknowledge != config.AckMaster || l.MaxUnreplicated > 0
 		}}
-	ReplicaReads = &Feature{Name: "reading from replicas", Rules: []string{"+info", "+command", "+acl|list", "+function|list"},
+	ReplicaReads = &Feature{Name: "reading from replicas", Rules: []string{"+info", "+command", "+acl|list"},
 		When: "`reads: replicas`", usedBy: readsReplicas, login: listenerLogin}
-	CertificateUser = &Feature{Name: "finding the user of holdfast's certificate", Rules: []string{"+acl|whoami"},
-		When: "`reads: replicas` with a login by certificate", login: listenerLogin,
+	ReplicaFunctions = &Feature{Name: "calling functions on replicas", Rules: []string{"+function|list"}, When: "`reads: replicas`", usedBy: readsReplicas}
+	CertificateUser  = &Feature{Name: "finding the user of holdfast's certificate", Rules: []string{"+acl|whoami"},
+		When: "`reads: replicas` with a login by certificate, for that user", login: certificateLogin,
 		usedBy: func(c *config.Config, l config.Listener) bool {
-			return readsReplicas(c, l) && c.Redis.TLS.CertFile != "" && c.LoginFor(l).Password == ""
+			return readsReplicas(c, l) && l.Trust && c.LoginFor(l).Password == ""
 		}}
 	ReplicaListener = &Feature{Name: "noticing a full sync of a subscriber's replica", Rules: []string{"+info", "+client|list"},
 		When: "`role: replica`", usedBy: func(_ *config.Config, l config.Listener) bool { return l.Role == config.RoleReplica }}
@@ -83,8 +85,8 @@ var (
 
 // All features, in the order of docs/rights.md.
 var (
-	NodeFeatures = []*Feature{Routing, Scripts, Unblocking, PausedWrites, Diagnosis, Switchover, SwitchoverOptions,
-		Demotion, Request, Restart, Acknowledge, ReplicaReads, CertificateUser, ReplicaListener}
+	NodeFeatures = []*Feature{Routing, Scripts, FlushedScripts, Unblocking, PausedWrites, Diagnosis, Switchover, SwitchoverOptions,
+		Demotion, Request, Restart, Acknowledge, ReplicaReads, ReplicaFunctions, CertificateUser, ReplicaListener}
 	SentinelFeatures = []*Feature{Discovery, Events, SentinelSwitchover, SwitchoverNotice, SwitchoverAbort, SentinelRequest}
 )
 
