@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/proxy/internal/replication"
 	"holdfast/sentinel"
@@ -31,7 +32,7 @@ const (
 	ackRetryDelay = 100 * time.Millisecond
 	// ackChannel is the channel that ack requests publish to. It is a shard channel, so pattern
 	// subscribers do not receive the messages.
-	ackChannel = "holdfast:wait"
+	ackChannel = rights.AckChannel
 )
 
 // ackTracker tracks the ack requests of one listener in one loop. Each listener has its own, so

@@ -21,7 +21,7 @@ func (l *loop) sendAckRequest(acks *ackTracker) {
 		if v := acks.backend.view; v.Serving() && sameMaster(v, acks.requestView) {
 			acks.requestView = v // a handshake cannot verify a superseded View
 		}
-		spec := connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: acks.listener.redisLogin}}
+		spec := connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: acks.listener.ownLogin}}
 		l.dialControlConn(context.Background(), cc, acks.backend, acks.requestView, spec)
 		return
 	}

@@ -64,7 +64,7 @@ func (l *loop) joinSharedPool(s *session) bool {
 	if u == nil || u.shared.rerouting || !l.attachTo(s, u) {
 		return false
 	}
-	l.setLabel(s, sharedLabel) // queued after the session's pending commands
+	l.setLabel(s, sharedLabel, pool.key) // queued after the session's pending commands
 	l.flush(s)
 	return true
 }
@@ -266,6 +266,9 @@ func (l *loop) addMasterUpstream(req dialRequest, c *connect.Conn) *upstream {
 	backend.dials, backend.lastDialError, backend.lastReplyAt = backoff{}, "", l.now
 	l.onHeardFromMaster(backend)
 	delete(backend.refusedLogins, req.spec.Plan.Login)
+	if plan := &req.spec.Plan; !plan.IsClientLogin && plan.Login.Password != "" && plan.Login.Username != backend.master.ownLogin.Username {
+		backend.master.lendLogin(plan.Login.Username, plan.Login.Password) // the listener's, for clients without their own
+	}
 	backend.master.clearTrouble(l.log, req.view.Master, req.servesAnyClient())
 	return u
 }

@@ -187,13 +187,16 @@ func (lis *listener) checkPassword(user, pass []byte) bool {
 	return bytes.Equal(user, []byte("default")) && subtle.ConstantTimeCompare(pass, []byte(lis.currentPassword())) == 1
 }
 
-// watchPasswordFiles watches the files that contain the listener's password and the password for
+// watchPasswordFiles watches the files that contain the listener's password and the passwords for
 // the nodes, until ctx is done.
 func (lis *listener) watchPasswordFiles(ctx context.Context, running *sync.WaitGroup) {
 	running.Go(func() { config.FollowPassword(ctx, lis.proxy.log, lis.cfg.Password, lis.cfg.PasswordFile) })
 	running.Go(func() {
 		config.FollowPassword(ctx, lis.proxy.log, lis.redisLogin.Password, lis.redisLogin.PasswordFile)
 	})
+	if lis.ownLogin != lis.redisLogin {
+		running.Go(func() { config.FollowPassword(ctx, lis.proxy.log, lis.ownLogin.Password, lis.ownLogin.PasswordFile) })
+	}
 }
 
 // authenticate checks the credentials and marks the session as authenticated if they are correct.

@@ -230,11 +230,17 @@ func TestRedirectTargetStaysPinned(t *testing.T) {
 	d.expect(">2\r\n" + bulk("invalidate") + array(bulk("k")))
 }
 
+// removeHello makes holdfast name its connections to n with CLIENT SETNAME, which a busy node refuses.
+func removeHello(n *redistest.ScriptedNode) {
+	n.Handle("HELLO", redistest.Error("ERR unknown command 'HELLO'"))
+}
+
 // TestClientNameSurvivesBusyNode covers a node that runs a script, and so refuses the CLIENT SETNAME
 // with which holdfast passes a connection to another client.
 func TestClientNameSurvivesBusyNode(t *testing.T) {
 	skipUnlessShared(t)
 	env, a, _ := newTwoNodeEnv(t)
+	removeHello(a)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
 	c.doExpect(pong, "PING") // holdfast has restored the shared name, so WATCH can take over the connection
@@ -253,6 +259,7 @@ func TestClientNameSurvivesBusyNode(t *testing.T) {
 func TestConnectionWithWrongNameIsNotReused(t *testing.T) {
 	skipUnlessShared(t)
 	env, a, _ := newTwoNodeEnv(t)
+	removeHello(a)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
 	c.doExpect(pong, "PING") // holdfast has restored the shared name, so WATCH can take over the connection
@@ -271,6 +278,7 @@ func TestNameIsRestoredAfterBusyNode(t *testing.T) {
 	env, a, b := newTwoNodeEnv(t, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Dedicated })
 	const busy = "BUSY Redis is busy running a script."
 	a.Handle("CLIENT", redistest.OK)
+	removeHello(b)
 	c := env.dial()
 	c.doExpect(ok, "CLIENT", "SETNAME", "mine")
 	b.Handle("CLIENT", redistest.Error(busy))

@@ -150,7 +150,7 @@ func (s *session) observeScriptError(e *inflight.Entry, reply []byte) {
 // watchScripts removes flushed scripts from the master's cache until ctx is done.
 func (p *Proxy) watchScripts(ctx context.Context, m *master) {
 	connect.WatchScripts(ctx, connect.Spec{
-		Purpose: connect.Shared, Plan: connect.Plan{Login: cmp.Or(p.redisLogin, m.redisLogin)},
+		Purpose: connect.Shared, Plan: connect.Plan{Login: m.scriptLogin}, OwnLogin: m.ownLogin,
 		Nodes: p.nodes, Timeout: p.nodeTimeout, Role: m.role, Tracker: m.tracker, Server: &m.server, Restarts: m.restarts,
 	})
 }

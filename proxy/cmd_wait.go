@@ -3,6 +3,7 @@ package proxy
 import (
 	"bytes"
 
+	"holdfast/internal/rights"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/sentinel"
@@ -15,7 +16,7 @@ import (
 // cmdWaitBarrier is sent before a WAIT that uses a different upstream than the last write. It makes
 // WAIT cover the server's current offset. It changes no data and reaches no subscriber, because
 // PSUBSCRIBE does not match shard channels. Before Redis 7.2, any command works as a barrier.
-var cmdWaitBarrier = command.Encode("SPUBLISH", "holdfast:wait", "")
+var cmdWaitBarrier = command.Encode("SPUBLISH", rights.AckChannel, "")
 
 // unreachableUpstream is a placeholder for the upstream of a write that no WAIT can cover.
 var unreachableUpstream = &upstream{view: &sentinel.View{}}

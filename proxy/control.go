@@ -141,7 +141,7 @@ func (l *loop) unblockClients() {
 	}
 	batches := map[unblockTarget]*unblockBatch{}
 	for _, s := range blocked {
-		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.redisLogin), s.listener.newReplayPlan(s.state.Identity(), nil).Login}
+		target := unblockTarget{s.upstream.view, config.CurrentLogin(s.listener.ownLogin), s.listener.newReplayPlan(s.state.Identity(), nil).Login}
 		if batches[target] == nil {
 			batches[target] = &unblockBatch{}
 		}

@@ -118,7 +118,7 @@ func (q *dialQueue) pop() dialRequest {
 func (l *loop) enqueueDial(req dialRequest) {
 	m, spec := req.backend.master, &req.spec
 	spec.Nodes, spec.Timeout, spec.View, spec.Role, spec.Tracker, spec.Server = l.proxy.nodes, l.proxy.nodeTimeout, req.view, m.role, m.tracker, &m.server
-	spec.Restarts = m.restarts
+	spec.Restarts, spec.OwnLogin = m.restarts, m.ownLogin
 	l.queuedDials.push(req)
 	l.startQueuedDials()
 }

@@ -45,8 +45,13 @@ func (s *session) dialError() string { return cmp.Or(s.backend.lastDialError, s.
 // lendLogin lends the client's login, which a node has accepted, to the probes. They use it only while
 // holdfast's login is refused, but by then the client may send no other.
 func (s *session) lendLogin() {
-	m, id := s.backend.master, s.state.Identity()
-	if id == nil || m.redisLogin == (config.Login{}) || !m.borrowed.LendLogin(cmp.Or(id.User, "default"), config.Secret(id.Pass)) {
+	if id := s.state.Identity(); id != nil {
+		s.backend.master.lendLogin(id.User, config.Secret(id.Pass))
+	}
+}
+
+func (m *master) lendLogin(user string, password config.Secret) {
+	if m.ownLogin == (config.Login{}) || !m.borrowed.LendLogin(cmp.Or(user, "default"), password) {
 		return
 	}
 	if stats := m.tracker.LastServing(); stats != nil && stats.LoginRefused && !stats.View.Proven {

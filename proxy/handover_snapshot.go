@@ -334,7 +334,8 @@ func (l *loop) restoreSession(files []int, snap *snapshot.Session, lis *listener
 // that node is no longer the master, the commands in flight are recovered as in a failover.
 func (l *loop) restoreUpstream(s *session, fd int, saved *snapshot.Upstream, pending *inflight.Queue) {
 	backend := s.backend
-	u, err := l.addUpstream(roleSpare, backend, viewOf(&saved.Process, backend.view), &connect.Conn{FD: fd, ID: saved.ID, RoleVerified: saved.RoleVerified})
+	conn := &connect.Conn{FD: fd, ID: saved.ID, RoleVerified: saved.RoleVerified, HasHello: backend.master.tracker.Greeting() != nil}
+	u, err := l.addUpstream(roleSpare, backend, viewOf(&saved.Process, backend.view), conn)
 	if err != nil {
 		s.pending = pending
 		l.recoverAndDetach(s)

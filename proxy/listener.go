@@ -22,7 +22,8 @@ type listener struct {
 	proxy           *Proxy
 	index           int
 	cfg             config.Listener
-	redisLogin      config.Login
+	redisLogin      config.Login // for its clients; see upstreamLogin
+	ownLogin        config.Login // for the commands that holdfast sends on its behalf
 	master          *master
 	tunnel          bool
 	shared          bool

@@ -132,7 +132,7 @@ func (l *loop) lease(u *upstream, s *session, revoked *revokedLogin) {
 		l.enqueueRequired(s, command.Encode("SELECT", strconv.Itoa(k.db)))
 	}
 	s.stallIfPending()
-	l.setLabel(s, s.state.Label())
+	l.setLabel(s, s.state.Label(), k)
 	if pending != nil {
 		l.ensurePending(s).AppendAll(pending)
 		l.buffers.putPending(pending)

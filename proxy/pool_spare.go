@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/proxy/command"
+	"holdfast/proxy/internal/connect"
 	"holdfast/proxy/internal/inflight"
 )
 
@@ -50,17 +51,25 @@ func (l *loop) takeSpare(s *session, k poolKey) bool {
 		return false
 	}
 	s.backend.spares.remove(u)
-	l.setLabel(s, want)
+	l.setLabel(s, want, k)
 	return true
 }
 
 // setLabel queues the commands that give the session's upstream the wanted label, ahead of anything
-// the session sends.
-func (l *loop) setLabel(s *session, want command.Label) {
+// the session sends. k is the upstream's key.
+func (l *loop) setLabel(s *session, want command.Label, k poolKey) {
 	for _, cmd := range want.From(s.upstream.label) {
-		l.enqueueInternal(s, cmd)
+		l.enqueueLabel(s, cmd, k)
 	}
 	s.upstream.label = want
+}
+
+// enqueueLabel queues one command of a label. The client's user may lack the right to CLIENT SETNAME.
+func (l *loop) enqueueLabel(s *session, cmd []byte, k poolKey) {
+	if s.upstream.hasHello {
+		cmd = connect.NameWithHello(cmd, k.proto == 3)
+	}
+	l.enqueueInternal(s, cmd)
 }
 
 // restoreLabel resets the label of a shared connection right after a client command that changes
@@ -68,7 +77,7 @@ func (l *loop) setLabel(s *session, want command.Label) {
 // holdfast remembers the name for when the client gets an exclusive upstream.
 func (l *loop) restoreLabel(s *session, cmd []byte) {
 	if restoreCmd := sharedLabel.Restore(cmd); restoreCmd != nil {
-		l.enqueueInternal(s, restoreCmd)
+		l.enqueueLabel(s, restoreCmd, s.upstream.shared.pool.key)
 	}
 }
 
@@ -85,7 +94,7 @@ func (l *loop) restoreLabels(s *session) {
 		}
 	}
 	for _, cmd := range restore {
-		l.enqueueInternal(s, cmd)
+		l.enqueueLabel(s, cmd, s.upstream.shared.pool.key)
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/borrowed"
+	"holdfast/internal/rights"
 	"holdfast/loglimit"
 	"holdfast/node"
 	"holdfast/proxy/command"
@@ -31,7 +32,6 @@ type Proxy struct {
 	loops     []*loop
 
 	nodes              node.Servers
-	redisLogin         config.Login // the tracker's
 	tlsLimits          *tlsio.Limits
 	hold               config.Hold
 	listenerHolds      []config.Hold // by listener index
@@ -94,20 +94,22 @@ type viewSource interface {
 // master is the state that all loops share for one master name. Listeners with role: replica get a
 // separate master value, in which "the master" is the selected replica.
 type master struct {
-	name       string
-	index      int
-	tracker    viewSource
-	role       config.Role // the role that the node must have
-	server     connect.Server
-	restarts   *connect.RestartCheck // nil unless role is master
-	borrowed   *borrowed.Access      // see lendLogin
-	cursors    cursorTable
-	keys       *replication.KeyTable         // nil unless a listener needs it for reads from replicas
-	redisLogin config.Login                  // of that listener, or else the tracker's
-	users      *acl.Watcher                  // nil unless a listener has reads: replicas; see watchUsers
-	waiting    atomic.Int64                  // clients waiting for an upstream
-	lastUsed   atomic.Pointer[sentinel.View] // the newest View under which a client's command was written, or nil
-	inFailover atomic.Bool                   // set by watchViews from the end of a serving View until no client is waiting
+	name        string
+	index       int
+	tracker     viewSource
+	role        config.Role // the role that the node must have
+	server      connect.Server
+	restarts    *connect.RestartCheck // nil unless role is master
+	borrowed    *borrowed.Access      // see lendLogin
+	cursors     cursorTable
+	keys        *replication.KeyTable         // nil unless a listener needs it for reads from replicas
+	offsetLogin config.Login                  // the ownLogin of that listener
+	ownLogin    config.Login                  // the tracker's
+	scriptLogin config.Login                  // see watchScripts
+	users       *acl.Watcher                  // nil unless a listener has reads: replicas; see watchUsers
+	waiting     atomic.Int64                  // clients waiting for an upstream
+	lastUsed    atomic.Pointer[sentinel.View] // the newest View under which a client's command was written, or nil
+	inFailover  atomic.Bool                   // set by watchViews from the end of a serving View until no client is waiting
 
 	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
 	outageSince     atomic.Int64                // an instant, or 0; set by watchOutages, for a handover
@@ -142,7 +144,6 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		relayedClients:     relayedClientCounts{byPID: map[int]int{}},
 		log:                log,
 		nodes:              group.Nodes(),
-		redisLogin:         cfg.Redis.Login,
 		tlsLimits:          tlsio.NewLimits(),
 		hold:               cfg.Hold,
 		reissueBlocking:    cfg.Failover.ReissueBlocking,
@@ -165,18 +166,19 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		}
 		m := byName[tracker.Name()]
 		if m == nil {
-			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, redisLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
-			m.borrowed = group.Tracker(lc.Master).Borrowed()
+			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, ownLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
+			m.borrowed, m.scriptLogin = group.Tracker(lc.Master).Borrowed(), rights.SharedLogin(cfg, lc.Master)
 			if role == config.RoleMaster {
-				m.restarts = connect.NewRestartCheck(p.nodes, m.redisLogin, p.nodeTimeout, tracker, &m.server, m.borrowed)
+				m.restarts = connect.NewRestartCheck(p.nodes, m.ownLogin, p.nodeTimeout, tracker, &m.server, m.borrowed)
 			}
 			m.unansweredSince = group.Tracker(lc.Master).UnansweredSince
 			byName[m.name] = m
 			p.masters = append(p.masters, m)
 		}
 		lis := newListener(p, lc, cfg.LoginFor(lc), m)
+		lis.ownLogin = rights.ListenerLogin(cfg, lc)
 		if lis.readsReplicas && lc.Consistency != config.Eventual && m.keys == nil {
-			m.keys, m.redisLogin = &replication.KeyTable{}, lis.redisLogin
+			m.keys, m.offsetLogin = &replication.KeyTable{}, lis.ownLogin
 		}
 		lis.index, lis.registerAddress = len(p.listeners), group.AddListenAddress
 		lis.virtual = isVirtual(lc.Address, cfg.VIP)

@@ -42,8 +42,11 @@ func (p *Proxy) watchUsers(cfg *config.Config) {
 	byName := map[string]*acl.Watcher{}
 	for _, lis := range p.listeners {
 		if name := lis.cfg.Master; lis.readsReplicas && lis.master.role == config.RoleMaster && byName[name] == nil {
-			login := cmp.Or(lis.redisLogin, cfg.Masters()[name])
-			byName[name] = acl.NewWatcher(acl.Options{Nodes: p.nodes, Timeout: p.nodeTimeout, Login: login, Fallback: p.redisLogin, Tracker: lis.master.tracker})
+			login := cmp.Or(lis.ownLogin, lis.master.ownLogin)
+			byName[name] = acl.NewWatcher(acl.Options{Nodes: p.nodes, Timeout: p.nodeTimeout, Login: login, Fallback: cfg.Redis.Login, Tracker: lis.master.tracker,
+				NeedsCertUser: slices.ContainsFunc(p.listeners, func(other *listener) bool {
+					return other.master == lis.master && other.readsReplicas && other.usesCertLogin()
+				})})
 		}
 	}
 	for _, lis := range p.listeners {

@@ -81,7 +81,7 @@ func (l *loop) sendOffsetQueries() {
 		case !backend.wantsOffset() || q.epoch != 0 || q.control.isDialing() || q.control.retry.isActive(l.now) || l.now.Sub(q.control.sentAt) < q.interval:
 		case l.draining && l.numSessions == 0:
 		case q.control.upstream == nil:
-			spec := connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: backend.master.redisLogin}}
+			spec := connect.Spec{Purpose: connect.Control, Plan: connect.Plan{Login: backend.master.offsetLogin}}
 			if q.clientSpec != nil {
 				spec = *q.clientSpec
 			}

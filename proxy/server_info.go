@@ -6,8 +6,7 @@ import (
 	"holdfast/resp"
 )
 
-// refreshServerInfo fetches the node's command table and limits again, in the background and with the
-// session's login, if they may have changed.
+// refreshServerInfo fetches the node's command table and limits again, in the background, if they may have changed.
 func (l *loop) refreshServerInfo(s *session) {
 	s.offerScriptLogin()
 	m, v, ctx := s.backend.master, s.backend.view, s.backend.ctx
@@ -18,11 +17,11 @@ func (l *loop) refreshServerInfo(s *session) {
 	l.proxy.running.Go(func() { connect.Refresh(ctx, spec) })
 }
 
-// serverInfoSpec describes a connection that queries the master with the session's login.
+// serverInfoSpec describes a connection that queries the master with holdfast's login or else the session's.
 func (l *loop) serverInfoSpec(s *session) connect.Spec {
 	m, v := s.backend.master, s.backend.view
 	return connect.Spec{
-		Purpose: connect.Shared, Plan: s.listener.newReplayPlan(s.state.Identity(), nil),
+		Purpose: connect.Shared, Plan: s.listener.newReplayPlan(s.state.Identity(), nil), OwnLogin: m.ownLogin,
 		Nodes: l.proxy.nodes, Timeout: l.proxy.nodeTimeout, View: v, Role: m.role, Tracker: m.tracker, Server: &m.server, Restarts: m.restarts,
 	}
 }

@@ -203,7 +203,7 @@ func TestClientSetInfoIsAppliedWhenPinned(t *testing.T) {
 	c.doExpect(ok, "MULTI")
 	var received []string
 	for _, cmd := range a.Commands() {
-		if cmd.Args[0] == "CLIENT" && len(cmd.Args) > 2 {
+		if (cmd.Args[0] == "CLIENT" || cmd.Args[0] == "HELLO") && len(cmd.Args) > 2 {
 			received = append(received, strings.Join(cmd.Args[1:], " "))
 		}
 	}

@@ -121,6 +121,9 @@ func (u *upstream) isExpectedReply(s *session, frame []byte) bool {
 		return true
 	}
 	isOrderCheck := e.Has(inflight.OrderCheck)
+	if !isOrderCheck && e.Kind == command.Internal && command.Is(resp.Name(s.pending.CurrentCommand()), "hello") {
+		return true // see enqueueLabel
+	}
 	return isOrderCheck == (parseHelloID(frame) == u.id) || isOrderCheck && frame[0] == '-'
 }
 

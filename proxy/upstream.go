@@ -51,6 +51,7 @@ type upstream struct {
 	nodeClosed     bool // the node has closed its side
 	staleMaster    bool // another node may have been promoted before the bytes being handled arrived
 	tainted        bool // must not be reused by another session: its state may be unknown, its handshake was incomplete, or the node remembers that it used tracking
+	hasHello       bool // its node supports HELLO
 	wrongLabel     bool // a busy node may have refused the commands of setLabel
 	helloPending   bool // a HELLO that switches it to its session's protocol is in flight
 	roleVerified   bool // the role was verified, by the View's probe or on this connection
@@ -145,7 +146,7 @@ const tcpUserTimeout = time.Minute
 
 // addUpstream takes over a connection. It sets c.FD to -1, and closes it if there is an error.
 func (l *loop) addUpstream(role upstreamRole, backend *backend, v *sentinel.View, c *connect.Conn) (*upstream, error) {
-	u := &upstream{role: role, backend: backend, view: v, openedAt: l.now, fd: c.FD, id: c.ID, tls: c.TLS, roleVerified: c.RoleVerified, tainted: c.NodeBusy}
+	u := &upstream{role: role, backend: backend, view: v, openedAt: l.now, fd: c.FD, id: c.ID, tls: c.TLS, roleVerified: c.RoleVerified, hasHello: c.HasHello, tainted: c.NodeBusy}
 	c.FD = -1
 	if _, err := l.registerFD(u.fd, nil, u); err != nil {
 		l.closeAndUnregisterFD(u.fd)

@@ -63,7 +63,7 @@ func (l *loop) checkPostponed(backend *backend) {
 	for s := range l.sessionsOf(backend) {
 		if u := s.upstream; s.mayBePostponed() && u.kill == killNone && (check.view == nil || sameMaster(u.view, check.view)) {
 			u.kill, check.upstreams[u.id], check.view = killListing, u, u.view
-			check.login = cmp.Or(check.login, s.listener.redisLogin)
+			check.login = cmp.Or(check.login, s.listener.ownLogin)
 		}
 	}
 	if len(check.upstreams) > 0 {

@@ -12,7 +12,7 @@ import (
 // SENTINEL FAILOVER needs no election, so two requests could promote two replicas. A holdfast
 // therefore takes a lease first: a subscription on one replica, which ends with its connection.
 
-const leaseChannel = "holdfast:failover"
+const leaseChannel = rights.LeaseChannel
 
 var errLeaseTaken = errors.New("another holdfast is about to request one")
 

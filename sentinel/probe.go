@@ -14,6 +14,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/borrowed"
 	"holdfast/internal/nodeinfo"
+	"holdfast/internal/rights"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 )
@@ -50,12 +51,12 @@ func (p prober) probe(ctx context.Context, addr string) machine.Probe {
 		switch {
 		case !node.LoginRefused(err):
 		case p.login == (config.Login{}):
-			result.Status, result.Reason = machine.StatusAuthRequired, addr+" requires a login, but holdfast has none (redis.password)"
+			result.Status, result.Reason = machine.StatusAuthRequired, addr+" requires a login, but holdfast has none (set redis.password or HOLDFAST_REDIS_PASSWORD)"
 		default:
 			// Until the password file is updated, the clients' own logins verify the role, as if
 			// holdfast had no login.
 			result.LoginRefused = true
-			result.Status, result.Reason = machine.StatusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (redis.username, redis.password): %v", addr, err)
+			result.Status, result.Reason = machine.StatusAuthRequired, fmt.Sprintf("%s refuses holdfast's own login (%s): %v", addr, rights.LoginKeys, err)
 		}
 	case node.IsUnreachable(err) || ctx.Err() != nil:
 		result.Status, result.Reason = machine.StatusTimeout, fmt.Sprintf("%s did not reply within %v%s", addr, p.timeout, node.Hint(err))

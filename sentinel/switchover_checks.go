@@ -95,7 +95,7 @@ func (s *switchover) checkView() error {
 	case !v.Serving():
 		return fmt.Errorf("the master is not available (state: %s): %s", v.State, v.Reason)
 	case !v.Proven, s.t.snapshot.Load().LoginRefused:
-		return fmt.Errorf("cannot verify the role of %s with holdfast's own login (see redis.password): %s", v.Master, s.t.Reason())
+		return fmt.Errorf("cannot verify the role of %s with holdfast's own login: %s", v.Master, s.t.Reason())
 	case v.Master != s.oldView.Master:
 		return fmt.Errorf("another failover has made %s the master", v.Master)
 	case v != s.oldView:

@@ -180,7 +180,9 @@ func (w *watcher) connectAndPoll(ctx context.Context, retry *backoff, logLimit *
 		if err != nil {
 			return err
 		}
-		if listReplicas == "REPLICAS" && slices.ContainsFunc(result.masters, func(m *masterReplies) bool { return m.replicasErr != nil }) {
+		if listReplicas == "REPLICAS" && slices.ContainsFunc(result.masters, func(m *masterReplies) bool {
+			return m.replicasErr != nil && !strings.Contains(m.replicasErr.Error(), "No such master")
+		}) {
 			listReplicas = "SLAVES" // before Redis 5
 			continue
 		}
@@ -469,9 +471,9 @@ func describeError(err error) string {
 	text := err.Error()
 	switch {
 	case strings.Contains(text, "WRONGPASS"), strings.Contains(text, "invalid password"):
-		return "the Sentinel refuses the login (check sentinel.username and sentinel.password): " + text
+		return "the Sentinel refuses the login (check sentinel.username and sentinel.password or HOLDFAST_SENTINEL_PASSWORD): " + text
 	case strings.Contains(text, "NOAUTH"):
-		return "the Sentinel requires a login (set sentinel.password): " + text
+		return "the Sentinel requires a login (set sentinel.password or HOLDFAST_SENTINEL_PASSWORD): " + text
 	case strings.Contains(text, "NOPERM"):
 		return "the Sentinel's ACL forbids a command that holdfast uses: " + text
 	case strings.HasPrefix(text, "ERR unknown command") && strings.Contains(text, "SENTINEL"):

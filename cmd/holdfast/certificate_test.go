@@ -39,6 +39,12 @@ func certLoginOptions(t *testing.T, args ...string) redistest.Options {
 // one listener.
 func startCertEnv(t *testing.T, o redistest.Options, listeners ...string) *certEnv {
 	t.Helper()
+	return startCertEnvWithAdmin(t, o, "{}", listeners...)
+}
+
+// startCertEnvWithAdmin is startCertEnv with a value for redis.admin.
+func startCertEnvWithAdmin(t *testing.T, o redistest.Options, admin string, listeners ...string) *certEnv {
+	t.Helper()
 	ca, err := pki.New(t.TempDir(), "ca")
 	for _, name := range []string{"server", "holdfast"} {
 		if err == nil {
@@ -56,10 +62,10 @@ func startCertEnv(t *testing.T, o redistest.Options, listeners ...string) *certE
 		"--user", "app", "on", ">app-password", "~*", "&*", "+@all")
 	env := &certEnv{t: t, cluster: startCluster(t, o)}
 	text := fmt.Sprintf(`sentinel: {addresses: [%q], poll_interval: 100ms, tls: {enabled: true, ca_file: %q}}
-redis: {tls: {enabled: true, ca_file: %[2]q, cert_file: %q, key_file: %q}}
+redis: {tls: {enabled: true, ca_file: %[2]q, cert_file: %q, key_file: %q}, admin: %s}
 limits: {max_clients: 100, loops: 1}
 listeners:
-`, env.cluster.SentinelAddrs()[0], ca.File("ca.pem"), ca.File("holdfast.pem"), ca.File("holdfast.key"))
+`, env.cluster.SentinelAddrs()[0], ca.File("ca.pem"), ca.File("holdfast.pem"), ca.File("holdfast.key"), admin)
 	for _, keys := range listeners {
 		env.listeners = append(env.listeners, freeAddr(t))
 		text += fmt.Sprintf("  - {address: %q, master: mymaster, %s}\n", env.listeners[len(env.listeners)-1], keys)

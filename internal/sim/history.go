@@ -174,7 +174,7 @@ func (a *attempt) matchByText(frame string) {
 		return
 	}
 	name := words[0].Text
-	a.own = name == "HELLO" && len(words) == 1 || strings.HasPrefix(name, "HOLDFAST.") || name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
+	a.own = name == "HELLO" && (len(words) == 1 || len(words) == 4 && words[2].Text == "SETNAME") || strings.HasPrefix(name, "HOLDFAST.") || name == "CLIENT" && len(words) > 1 && (words[1].Text == "SETNAME" || words[1].Text == "SETINFO")
 	if a.control = a.control || name == "ROLE"; a.control {
 		return
 	}

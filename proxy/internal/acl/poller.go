@@ -46,15 +46,26 @@ func (p *poller) poll(ctx context.Context, addr string, login config.Login) (*Us
 		return nil, err
 	}
 	p.conn, p.addr, p.login = conn, addr, login
-	if login.Password == "" && p.Nodes.TLS.CertFile != "" {
-		replies, err := conn.Pipeline([]string{"ACL", "WHOAMI"})
-		if err != nil {
-			p.close()
-			return nil, err
-		}
-		p.certUser, _ = replies[0].Text()
+	switch {
+	case login.Password == "" && p.Nodes.TLS.CertFile != "":
+		err = p.askCertUser(conn)
+	case p.NeedsCertUser:
+		err = p.Nodes.WithConn(ctx, addr, config.Login{}, p.Timeout, p.askCertUser)
+	}
+	if err != nil && !isDenied(err) {
+		p.close()
+		return nil, err
 	}
 	return p.list()
+}
+
+// askCertUser asks for the user of a connection that has sent no password.
+func (p *poller) askCertUser(conn *node.Conn) error {
+	reply, err := conn.Do("ACL", "WHOAMI")
+	if err == nil {
+		p.certUser, _ = reply.Text()
+	}
+	return err
 }
 
 // list queries the open connection, and closes it after an error.

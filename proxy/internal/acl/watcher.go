@@ -32,7 +32,9 @@ type Options struct {
 	Timeout  time.Duration
 	Login    config.Login // holdfast's own; may be empty
 	Fallback config.Login // is tried if Login is refused; may be empty
-	Tracker  interface {
+	// NeedsCertUser is set if clients act as the user of holdfast's certificate, which Login may not be.
+	NeedsCertUser bool
+	Tracker       interface {
 		View() *sentinel.View
 		LastServing() *sentinel.MasterStats
 	}

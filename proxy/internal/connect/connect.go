@@ -47,6 +47,8 @@ type Spec struct {
 	RESP3    bool
 	Plan     Plan
 	Fallback Plan // tried if the node refuses Plan; has no steps if there is no fallback
+
+	OwnLogin config.Login // holdfast's, which may be empty; see asHoldfast
 }
 
 // Tracker provides the current View of the master, and decides whether a replica may be read from.
@@ -69,6 +71,7 @@ type Conn struct {
 	ID            uint64      // the node's id for the connection; 0 if unknown
 	TLS           *tlsio.Conn // nil without TLS
 	RoleVerified  bool
+	HasHello      bool   // the node supports HELLO
 	LoginRequired bool   // the node requires a login, and the connection has none
 	NodeBusy      bool   // a script kept the node from loading the server info, so a later client needs a new connection
 	Messages      []byte // messages for the client that arrived during or after the replay
@@ -103,6 +106,7 @@ var (
 	ErrNodeFull = errors.New("the node has reached its maxclients limit")
 
 	errNodeProbablyFull = fmt.Errorf("the node closes new connections before the TLS handshake, but keeps existing ones open; probably %w", ErrNodeFull)
+	errNoOwnLogin       = errors.New("holdfast has no other login")
 	errRestarted        = fmt.Errorf("the master was restarted (%w)", ErrTransient)
 )
 
@@ -139,6 +143,8 @@ type handshake struct {
 
 	dialTime       time.Duration
 	restartRequest uint64 // see RestartCheck.request; 0 if there is none
+
+	limitDenied bool // the user may not read proto-max-bulk-len
 
 	query func() error // if set, it replaces everything after the login
 }
@@ -181,6 +187,26 @@ func (h *handshake) open(ctx context.Context) error {
 		sys.GrowSendBuffer(h.result.FD)
 	}
 	return err
+}
+
+// asHoldfast runs query on a new connection with holdfast's own login, so that a client's user needs no right
+// for it and gets no entry in ACL LOG. It returns errNoOwnLogin if that would not be another user.
+func (spec Spec) asHoldfast(ctx context.Context, query func(*handshake) error) error {
+	if !spec.hasOtherLogin() {
+		return errNoOwnLogin
+	}
+	spec.Purpose, spec.RESP3, spec.Plan = Shared, false, Plan{Login: config.CurrentLogin(spec.OwnLogin)}
+	h := handshake{Spec: spec}
+	h.query = func() error { return query(&h) }
+	err := h.open(ctx)
+	if err == nil {
+		sys.Close(h.result.FD)
+	}
+	return err
+}
+
+func (spec Spec) hasOtherLogin() bool {
+	return spec.OwnLogin.Password != "" && cmp.Or(spec.OwnLogin.Username, "default") != cmp.Or(spec.Plan.Login.Username, "default")
 }
 
 // dial opens a TCP connection with keepalives. It uses the same dial function as the tracker.

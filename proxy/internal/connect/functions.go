@@ -16,13 +16,14 @@ import (
 // replace a library, so the list is fetched again and again while functions are called. The zero
 // value is ready to use, and it is safe for concurrent use.
 type FunctionList struct {
-	mu        sync.Mutex
-	portable  map[string]function  // by lower-case name
-	refusedAt map[string]time.Time // by user
-	fetchedAt time.Time            // when the fetch of portable began
-	nextFetch time.Time
-	fetching  bool
-	changed   bool // a library was loaded during the fetch
+	mu          sync.Mutex
+	portable    map[string]function  // by lower-case name
+	refusedAt   map[string]time.Time // by user
+	fetchedAt   time.Time            // when the fetch of portable began
+	ownFailedAt time.Time            // when a fetch with holdfast's own login last failed
+	nextFetch   time.Time
+	fetching    bool
+	changed     bool // a library was loaded during the fetch
 }
 
 type function struct{ loopFree bool }
@@ -72,10 +73,9 @@ func (f *FunctionList) forget() {
 // FetchFunctions fetches the server's FunctionList on a new connection. Like Open, it blocks.
 func FetchFunctions(ctx context.Context, spec Spec, user string) {
 	startedAt := time.Now()
-	h := handshake{Spec: spec}
 	var portable map[string]function
 	refused := false
-	h.query = func() error {
+	list := func(h *handshake) error {
 		reply, err := h.Do("FUNCTION", "LIST", "WITHCODE")
 		if err == nil {
 			portable = portableFunctions(spec.Server.Table(), reply)
@@ -84,10 +84,30 @@ func FetchFunctions(ctx context.Context, spec Spec, user string) {
 		}
 		return err
 	}
-	if h.open(ctx) == nil {
-		sys.Close(h.result.FD)
+	f := &spec.Server.Functions
+	if spec.hasOtherLogin() && f.triesOwnLogin(startedAt) && spec.asHoldfast(ctx, list) != nil && ctx.Err() == nil {
+		f.recordOwnFailure(startedAt)
 	}
-	spec.Server.Functions.finishFetch(user, startedAt, portable, refused)
+	if portable == nil {
+		h := handshake{Spec: spec}
+		refused, h.query = false, func() error { return list(&h) }
+		if h.open(ctx) == nil {
+			sys.Close(h.result.FD)
+		}
+	}
+	f.finishFetch(user, startedAt, portable, refused)
+}
+
+func (f *FunctionList) triesOwnLogin(now time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return now.Sub(f.ownFailedAt) >= functionRetryInterval
+}
+
+func (f *FunctionList) recordOwnFailure(at time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ownFailedAt = at
 }
 
 func (f *FunctionList) finishFetch(user string, startedAt time.Time, portable map[string]function, refused bool) {

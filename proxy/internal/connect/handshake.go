@@ -34,6 +34,7 @@ func (h *handshake) login() error {
 	default:
 		err = h.Login(h.Plan.Login, h.RESP3, options...)
 	}
+	h.result.HasHello = h.Greeting != nil || isErrorReply(err, "NOAUTH HELLO")
 	var role string
 	if err == nil {
 		role, err = h.identify()
@@ -151,7 +152,7 @@ func (h *handshake) classifyLoginError(reply string) error {
 	case denied && h.Plan.IsClientLogin:
 		return &ReplayError{"login", reply}
 	case denied:
-		return OwnLoginError{fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password)", h.Plan.Login.Username, reply)}
+		return OwnLoginError{fmt.Errorf("login as user %q refused: %s (check redis.username and redis.password or HOLDFAST_REDIS_PASSWORD)", h.Plan.Login.Username, reply)}
 	}
 	return fmt.Errorf("login refused: %s", reply)
 }
@@ -168,6 +169,9 @@ func (h *handshake) replay(steps []command.Step) error {
 	}
 	var out []byte
 	for _, st := range steps {
+		if st.What == "CLIENT" && h.result.HasHello {
+			st.Cmd = NameWithHello(st.Cmd, h.RESP3)
+		}
 		out = append(out, st.Cmd...)
 	}
 	if len(out) == 0 {
@@ -182,7 +186,7 @@ func (h *handshake) replay(steps []command.Step) error {
 			if err != nil {
 				return err
 			}
-			if command.IsMessageFrame(reply) {
+			if command.IsMessageFrame(reply) && !isHelloReply(reply) {
 				h.result.Messages = append(h.result.Messages, reply...)
 				continue
 			}
@@ -207,6 +211,26 @@ func (h *handshake) replay(steps []command.Step) error {
 		}
 	}
 	return nil
+}
+
+// NameWithHello turns a CLIENT SETNAME into a HELLO, which needs no right. resp3 must be the connection's
+// protocol. Any other command is returned unchanged.
+func NameWithHello(cmd []byte, resp3 bool) []byte {
+	var argBuf [4][]byte
+	switch args := resp.Args(argBuf[:0], cmd); {
+	case len(args) != 3 || !command.Is(args[1], "setname"):
+		return cmd
+	case resp3:
+		return command.Encode("HELLO", "3", "SETNAME", string(args[2]))
+	default:
+		return command.Encode("HELLO", "2", "SETNAME", string(args[2]))
+	}
+}
+
+// isHelloReply tells the reply to HELLO from a message, which is an array too in RESP2.
+func isHelloReply(reply []byte) bool {
+	first, _ := resp.FirstTwo(reply)
+	return string(first) == "server"
 }
 
 // isTransientError reports whether an error reply is temporary, for example because the node is

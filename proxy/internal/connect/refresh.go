@@ -12,8 +12,8 @@ import (
 )
 
 // A running node can gain commands and change its limits. holdfast may have no login of its own, so
-// it cannot poll for that. It fetches them again when there is a sign of a change, with the login of
-// a client. Until then it uses what it has.
+// it cannot poll for that. It fetches them again when there is a sign of a change, with its own login
+// or a client's. Until then it uses what it has.
 
 // refreshState decides when to do that. infoLoader.mu guards all but outdated.
 type refreshState struct {
@@ -83,13 +83,20 @@ func (s *Server) BeginRefresh(v *sentinel.View, user string) bool {
 func Refresh(ctx context.Context, spec Spec) {
 	h := handshake{Spec: spec}
 	var denied bool // the user may not run COMMAND
-	h.query = func() (err error) {
-		denied, err = h.fetchDescription()
+	err := spec.asHoldfast(ctx, func(own *handshake) (err error) {
+		denied, err = own.fetchDescription()
+		denied = denied || own.limitDenied
 		return err
-	}
-	err := h.open(ctx)
-	if err == nil {
-		sys.Close(h.result.FD)
+	})
+	if err != nil || denied {
+		denied = false
+		h.query = func() (err error) {
+			denied, err = h.fetchDescription()
+			return err
+		}
+		if err = h.open(ctx); err == nil {
+			sys.Close(h.result.FD)
+		}
 	}
 	s := spec.Server
 	s.loader.mu.Lock()

@@ -39,17 +39,21 @@ func (sc *ScriptCache) OfferLogin(login config.Login) {
 	}
 }
 
-// next returns the login to try: a client's, or else own.
-func (l *scriptLogins) next(own config.Login) (login config.Login, ok bool) {
+// candidates returns the logins to try. holdfast's own comes first, so that the clients' users get no entry
+// in ACL LOG. If it is empty, it comes last.
+func (l *scriptLogins) candidates(own config.Login) []config.Login {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.refusedAt) > loginRetryInterval {
 		l.refused = nil
 	}
-	if len(l.offered) > 0 {
-		return l.offered[0], true
+	switch {
+	case slices.Contains(l.refused, own):
+		return slices.Clone(l.offered)
+	case own.Password == "":
+		return append(slices.Clone(l.offered), own)
 	}
-	return own, !slices.Contains(l.refused, own)
+	return append([]config.Login{own}, l.offered...)
 }
 
 func (l *scriptLogins) refuse(login config.Login) {

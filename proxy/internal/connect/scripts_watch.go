@@ -103,8 +103,9 @@ func (w *scriptWatcher) load(ctx context.Context, v *sentinel.View) {
 	if !cache.needsLoading(holderOf(v)) {
 		return
 	}
-	login, ok := cache.logins.next(w.Plan.Login)
-	if !ok || !w.Server.CanLoad(v, login.Username) {
+	logins := cache.logins.candidates(w.Plan.Login)
+	i := slices.IndexFunc(logins, func(login config.Login) bool { return w.Server.CanLoad(v, login.Username) })
+	if i < 0 {
 		return
 	}
 	var canceller sync.WaitGroup
@@ -119,7 +120,7 @@ func (w *scriptWatcher) load(ctx context.Context, v *sentinel.View) {
 		}
 	})
 	spec := w.Spec
-	spec.View, spec.Plan.Login = v, config.CurrentLogin(login)
+	spec.View, spec.Plan.Login = v, config.CurrentLogin(logins[i])
 	if conn, err := Open(ctx, spec); err == nil { // otherwise it is tried again after the next check
 		sys.Close(conn.FD)
 	}
@@ -192,9 +193,11 @@ func (w *scriptWatcher) askExists(ctx context.Context, n *watchedNode, scripts [
 	logins := &w.Server.Scripts.logins
 	for {
 		if n.existsConn == nil {
-			if n.existsLogin, allowed = logins.next(w.Plan.Login); !allowed {
+			candidates := logins.candidates(w.Plan.Login)
+			if len(candidates) == 0 {
 				return c, false, nil
 			}
+			n.existsLogin = candidates[0]
 			n.existsConn, err = w.Nodes.Connect(ctx, n.view.Master, n.existsLogin, w.Timeout)
 		}
 		if err == nil {

@@ -32,8 +32,8 @@ func (s *Server) Table() *command.Table { return s.table.Load() }
 func (s *Server) MaxBulk() int64 { return s.maxBulk.Load() }
 
 // infoLoader fetches the node's command table and argument size limit, and loads the cached
-// scripts into it. This happens once per View, on the first connection whose user has the
-// permissions, before any client command is sent. Without a command table, every command is treated
+// scripts into it. This happens once per View, with holdfast's own login or else on the
+// first connection whose user has the permissions, before any client command is sent. Without a command table, every command is treated
 // as a write.
 type infoLoader struct {
 	mu          sync.Mutex // not locked while waiting for the node
@@ -111,7 +111,7 @@ func (h *handshake) ensureServerInfo(ctx context.Context) error {
 		case done:
 			return nil
 		case attempt == nil:
-			denied, err := h.fetchServerInfo(ctx)
+			denied, err := h.fetchServerInfoWithAnyLogin(ctx)
 			h.Server.loader.finish(user, denied, err == nil)
 			if h.result.NodeBusy = err == errServerInfoBusy; h.result.NodeBusy {
 				return nil // the client may want to send SCRIPT KILL
@@ -191,6 +191,26 @@ func (sl *infoLoader) finish(user string, denied, replied bool) {
 	}
 }
 
+// fetchServerInfoWithAnyLogin is fetchServerInfo with holdfast's own login or, if that fails, on h.
+func (h *handshake) fetchServerInfoWithAnyLogin(ctx context.Context) (denied bool, err error) {
+	if !h.hasOtherLogin() {
+		return h.fetchServerInfo(ctx)
+	}
+	err = h.asHoldfast(ctx, func(own *handshake) (err error) {
+		denied, err = own.fetchServerInfo(ctx)
+		denied = denied || own.limitDenied
+		return err
+	})
+	h.SetDeadline(time.Now().Add(h.Timeout + handshakeTimeout))
+	switch {
+	case ctx.Err() != nil: // its cancellation may have set the deadline first
+		return false, context.Cause(ctx)
+	case err == nil && !denied, err == errServerInfoBusy, errors.Is(err, ErrTransient):
+		return false, err
+	}
+	return h.fetchServerInfo(ctx)
+}
+
 // fetchServerInfo queries the node and loads the scripts. denied reports whether the user lacks
 // permission for COMMAND or for loading scripts.
 func (h *handshake) fetchServerInfo(ctx context.Context) (denied bool, err error) {
@@ -227,6 +247,7 @@ func (h *handshake) fetchDescription() (denied bool, err error) {
 	if isBusy(commands) || isBusy(configReply) || isBusy(docs) {
 		return false, errServerInfoBusy
 	}
+	h.limitDenied = bytes.HasPrefix(configReply, []byte("-NOPERM"))
 	s := h.Server
 	s.loader.mu.Lock()
 	defer s.loader.mu.Unlock()

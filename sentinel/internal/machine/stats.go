@@ -192,7 +192,7 @@ func (m *Machine) troubles() (all []Trouble) {
 	case p.IsRefused():
 		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + "no connection or login of holdfast can read the master's INFO: " + p.Reason})
 	case p.InfoRefused:
-		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + m.addr + " refuses INFO; grant +info to holdfast's Redis user (redis.username)"})
+		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + m.addr + " refuses INFO; grant +info to holdfast's Redis user (redis.admin or redis.username)"})
 	}
 	if m.lineage.Broken != "" {
 		all = append(all, Trouble{"lineage-broken", m.addr, m.lineage.Broken})

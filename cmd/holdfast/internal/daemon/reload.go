@@ -165,7 +165,7 @@ func (srv *server) startSuccessor(ctx context.Context) (s *successor, handedOver
 	stats := srv.group.Stats() // one snapshot, so that whatever the successor does not wait for is allowed
 	err = s.sendState(srv, srv.masterStates(stats))
 	if err == nil {
-		err = s.expect(msgReady, unverifiedMasters(srv.cfg, stats))
+		err = s.expect(msgReady, srv.addRefusedClientLogins(ctx, stats, unverifiedMasters(srv.cfg, stats)))
 	}
 	var allowSwitchovers func()
 	if err == nil {

@@ -69,7 +69,7 @@ func lookupCredential(name string) (*syscall.Credential, error) {
 
 // configuredFiles returns the files with passwords, certificates and keys that cfg names, each once.
 func configuredFiles(cfg *config.Config) []string {
-	files := []string{cfg.Sentinel.PasswordFile, cfg.Redis.PasswordFile, cfg.Handover.CAFile, cfg.Handover.CertFile, cfg.Handover.KeyFile}
+	files := []string{cfg.Sentinel.PasswordFile, cfg.Redis.PasswordFile, cfg.Redis.Admin.PasswordFile, cfg.Handover.CAFile, cfg.Handover.CertFile, cfg.Handover.KeyFile}
 	for _, tls := range []config.ClientTLS{cfg.Sentinel.TLS, cfg.Redis.TLS} {
 		files = append(files, tls.CAFile, tls.CertFile, tls.KeyFile)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/rights"
 	"holdfast/sentinel"
 )
 
@@ -37,6 +38,20 @@ func unverifiedMasters(cfg *config.Config, st sentinel.Stats) map[string]string 
 	return names
 }
 
+// addRefusedClientLogins adds the masters that refuse a listener's login for its clients to unverified, and
+// returns that. The probes do not notice this if holdfast has another login.
+func (srv *server) addRefusedClientLogins(ctx context.Context, st sentinel.Stats, unverified map[string]string) map[string]string {
+	for _, m := range st.Masters {
+		if _, known := unverified[m.View.Name]; known {
+			continue
+		}
+		if err := rights.CheckClientLogins(ctx, srv.group.Nodes(), srv.cfg, m.View.Name, m.View.Master); err != nil {
+			unverified[m.View.Name] = err.Error()
+		}
+	}
+	return unverified
+}
+
 // awaitMasters waits until this process has verified what it must, at most for VerifyTimeout. It
 // returns the masters that remain unverified.
 func (srv *server) awaitMasters(ctx context.Context) map[string]string {
@@ -50,7 +65,7 @@ func (srv *server) awaitMasters(ctx context.Context) map[string]string {
 			waiting = waiting || shouldWait(stats, name, srv.predecessor.masters[name], triedSentinels)
 		}
 		if !waiting || elapsed >= VerifyTimeout || ctx.Err() != nil {
-			return unverified
+			return srv.addRefusedClientLogins(ctx, stats, unverified)
 		}
 	}
 }
