@@ -223,3 +223,14 @@ func (s Snapshot) suggestFailover(t *Trouble, m sentinel.MasterStats) {
 		t.setCommand(shellf("%s SENTINEL FAILOVER %s", s.sentinelCLI().at(down[leader].sentinelAddr), m.View.Name))
 	}
 }
+
+// suggestRights suggests granting a user rules, which must be constants. That user may not change its own
+// rights, so the command logs in as default. A server does not tell whether it has an aclfile, except
+// in its reply to ACL SAVE; without one, the command save is used.
+func suggestRights(t *Trouble, tls config.ClientTLS, addr, user string, rules []string, save shellText) {
+	cli := newRedisCLI(tls, config.Login{Username: "default"})
+	t.setCommand(cli.script(
+		shellf(`%s ACL SETUSER %s "`+strings.Join(rules, `" "`)+`"`, cli.step(addr), user),
+		shellf(`if %[1]s ACL SAVE 2>&1 | grep -q "not configured"; then %[1]s %[2]s; else %[1]s ACL SAVE; fi`, cli.step(addr), save),
+	))
+}

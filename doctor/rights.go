@@ -139,14 +139,3 @@ func describeMissing(found rights.Result, features []*rights.Feature) string {
 	}
 	return text + `; "holdfast acl" prints all rules`
 }
-
-// suggestRights suggests granting a user rules, which must be constants. That user may not change its own
-// rights, so the command logs in as default. A server does not tell whether it has an aclfile, except
-// in its reply to ACL SAVE; without one, the command save is used.
-func suggestRights(t *Trouble, tls config.ClientTLS, addr, user string, rules []string, save shellText) {
-	cli := newRedisCLI(tls, config.Login{Username: "default"})
-	t.setCommand(cli.script(
-		shellf(`%s ACL SETUSER %s "`+strings.Join(rules, `" "`)+`"`, cli.step(addr), user),
-		shellf(`if %[1]s ACL SAVE 2>&1 | grep -q "not configured"; then %[1]s %[2]s; else %[1]s ACL SAVE; fi`, cli.step(addr), save),
-	))
-}

@@ -82,7 +82,7 @@ func TestNodesThatCannotBeQueriedAreNamed(t *testing.T) {
 
 	d.cfg.Redis.Admin = config.Login{}
 	d.do(d.Nodes[:1], "CLIENT", "PAUSE", "60000", "WRITE")
-	d.waitForTroubles("checks-skipped " + aboutWrites + ", because there was no reply")
+	d.waitForTroubles("checks-skipped " + aboutWrites + ", " + aboutOwnRights + ", because there was no reply")
 	d.do(d.Nodes[:1], "CLIENT", "UNPAUSE")
 
 	if err := d.Nodes[1].Freeze(); err != nil {

@@ -3,7 +3,6 @@ package sentinel
 import (
 	"io"
 	"net"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/rights"
 	"holdfast/internal/testkit/redistest"
 )
 
@@ -86,11 +86,11 @@ func TestSentinelWithoutEventsIsPolledOften(t *testing.T) {
 	}
 }
 
-// The ACL rules that docs/sentinels.md lists for a Sentinel user are sufficient, and each is
+// The ACL rules that docs/rights.md lists for following a master are sufficient, and each is
 // necessary.
 func TestDocumentedSentinelACLIsSufficientAndMinimal(t *testing.T) {
 	skipIfShort(t)
-	all := documentedACL(t)
+	all := rights.RulesOf(rights.Discovery, rights.Events)
 	for i := -1; i < len(all); i++ {
 		aclRules, name := all, "all"
 		if i >= 0 {
@@ -114,18 +114,4 @@ func TestDocumentedSentinelACLIsSufficientAndMinimal(t *testing.T) {
 			})
 		})
 	}
-}
-
-// documentedACL returns the ACL rules from the sentinel.conf line in docs/sentinels.md.
-func documentedACL(t *testing.T) []string {
-	page, err := os.ReadFile("../docs/sentinels.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, line, found := strings.Cut(string(page), "\nuser holdfast on >PASSWORD ")
-	line, _, _ = strings.Cut(line, "\n")
-	if !found {
-		t.Fatal("the ACL line is missing from docs/sentinels.md")
-	}
-	return strings.Fields(line)
 }

@@ -52,7 +52,7 @@ func probes() []probe {
 	return []probe{
 		run("+info", "server"), run("+ping"), run("+role"), run("+command"), run("+wait", "0", "1"), run("+config|get", name),
 		run("+acl|list"), run("+acl|whoami"), run("+acl|dryrun", name, "PING"), run("+client|list", "TYPE", "master"), run("+client|unblock", "0"),
-		run("+script|exists", name), run("+function|list", "LIBRARYNAME", name), run("+pubsub|numsub"), run("+exec"),
+		run("+script|exists", name), run("+function|list", "LIBRARYNAME", name), run("+pubsub|numsub", name), run("+exec"),
 		run("+multi"),
 		queue("+script|load", "", ""), queue("+client|pause", "", "0"), queue("+client|kill", "", "ID", "0"), queue("+replicaof", "", "NO", "ONE"),
 		queue("+config|set", "", name, ""), queue("+config|rewrite", ""), queue("+setrange", "~holdfast", "holdfast", "0", ""),

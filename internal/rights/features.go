@@ -74,7 +74,8 @@ var (
 // The features that use the Sentinels.
 var (
 	Discovery = &Feature{Name: "finding the master", Rules: []string{"+info", "+sentinel|myid", "+sentinel|get-master-addr-by-name",
-		"+sentinel|master", "+sentinel|masters", "+sentinel|replicas", "+sentinel|sentinels"}}
+		"+sentinel|master", "+sentinel|replicas", "+sentinel|sentinels"}}
+	MasterList         = &Feature{Name: "listing the masters, as holdfast init does", Rules: []string{"+sentinel|masters"}}
 	Events             = &Feature{Name: "receiving events", Rules: []string{"+ping", "+psubscribe", "&*"}}
 	SentinelSwitchover = &Feature{Name: "holdfast switchover", Rules: []string{"+sentinel|ckquorum", "+sentinel|failover"}}
 	SwitchoverNotice   = &Feature{Name: "notifying other holdfasts of a switchover", Rules: []string{"+sentinel|set"}}
@@ -87,7 +88,7 @@ var (
 var (
 	NodeFeatures = []*Feature{Routing, Scripts, FlushedScripts, Unblocking, PausedWrites, Diagnosis, Switchover, SwitchoverOptions,
 		Demotion, Request, Restart, Acknowledge, ReplicaReads, ReplicaFunctions, CertificateUser, ReplicaListener}
-	SentinelFeatures = []*Feature{Discovery, Events, SentinelSwitchover, SwitchoverNotice, SwitchoverAbort, SentinelRequest}
+	SentinelFeatures = []*Feature{Discovery, Events, MasterList, SentinelSwitchover, SwitchoverNotice, SwitchoverAbort, SentinelRequest}
 )
 
 // ClientFeatures are what holdfast sends on a client's connection, and therefore as the client's user.
