@@ -241,7 +241,7 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 	case len(replicas) == 0:
 		l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; start a new, empty node with replicaof in its configuration file", name, m.View.Master)
 	case !slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return r.Priority != 0 }):
-		trouble := l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; give at least one a priority above 0", name, m.View.Master)
+		trouble := l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; add a replica, or give one a priority above 0, but only if it may become the master", name, m.View.Master)
 		// If the master is down, this replica is promoted at once, so it must have the most data.
 		if best := slices.MaxFunc(replicas, func(a, b sentinel.Replica) int { return cmp.Compare(a.Offset, b.Offset) }); !flagsOf(best).Down && best.Role != "master" {
 			s.suggestSetting(trouble, m, "replica-priority", "100", best.Address)
