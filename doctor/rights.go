@@ -85,7 +85,7 @@ func (p *NodePoller) checkNodeRights(ctx context.Context, l *troubleList, cfg *c
 		case requests && rights.IsForbidden(err):
 			l.add("request-forbidden", n.Master, n.Address, "%s, because that node requires a login; set redis.admin or redis.password (HOLDFAST_REDIS_PASSWORD)", requestFailure(n, true))
 		case n.wasQueried():
-			l.skipped.addError(n, aboutOwnRights, "", err)
+			l.skipped.addError(n, aboutOwnRights, "MULTI", err) // no other refusal ends the check
 		}
 	}
 }

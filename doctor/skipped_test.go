@@ -137,3 +137,9 @@ func TestListenerCheckLeavesNoACLLogEntry(t *testing.T) {
 	const noLogin = "partial requires a login"
 	inst.wantTried([]string{noLogin, noLogin, "ok names", noLogin})
 }
+
+func TestRightsThatNeedMultiAreNamedIfItIsRenamed(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Sentinels: 1, Args: []string{"--rename-command", "MULTI", "HIDDEN"}})
+	d.waitForTroubles("checks-skipped " + aboutOwnRights + ", because rename-command has renamed or disabled MULTI;")
+}
