@@ -89,7 +89,7 @@ func TestInitFindsTheCluster(t *testing.T) {
 	expectInitError(t, exitFailure, `no master named "order", but "orders"`, append(args, "--master", "order")...)
 	mustDoOn(t, c.Nodes[1], "CONFIG", "SET", "replica-priority", "0")
 	c.Sentinels[2].Kill()
-	if cfg, out = mustInit(t, args...); len(cfg.Sentinel.Addresses) != 2 || cfg.Listeners[0].AcknowledgeWithout != config.Continue || !strings.Contains(out, "warning: Sentinel "+c.Sentinels[2].Addr) {
+	if cfg, out = mustInit(t, args...); len(cfg.Sentinel.Addresses) != 2 || cfg.Listeners[0].AcknowledgeWithout != config.Continue || !strings.Contains(out, "warning: cannot use Sentinel "+c.Sentinels[2].Addr) {
 		t.Errorf("without one Sentinel and one candidate:\n%s", out)
 	}
 	host, port, _ := strings.Cut(c.Nodes[0].Addr, ":")

@@ -50,7 +50,7 @@ func examine(ctx context.Context, cfg *config.Config, name string) (*cluster, er
 		return nil, err
 	}
 	if err := c.askNode(ctx, cfg, &c.master); err != nil {
-		return nil, fmt.Errorf("master %s: %w", c.master.addr, err)
+		return nil, fmt.Errorf("cannot use master %s: %w", c.master.addr, err)
 	}
 	for i := range c.replicas {
 		r := &c.replicas[i]

@@ -107,7 +107,7 @@ func askSentinel(ctx context.Context, cfg *config.Config, addr, name string) (se
 	case rights.IsForbidden(err):
 		err = fmt.Errorf("%w; \"holdfast acl\" prints the rights to grant", err)
 	}
-	return r, fmt.Errorf("Sentinel %s: %w", addr, err)
+	return r, fmt.Errorf("cannot use Sentinel %s: %w", addr, err)
 }
 
 func readSentinel(c *node.Conn, addressMap map[string]string, name string) (r sentinelReport, err error) {
