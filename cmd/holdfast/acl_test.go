@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -14,11 +15,12 @@ import (
 	"holdfast/internal/rights"
 	"holdfast/internal/testkit/redistest"
 	"holdfast/internal/testkit/respclient"
+	"holdfast/internal/testkit/rig"
 )
 
 // pipeACL pipes the output of holdfast acl into redis-cli for each server, and returns the replies that
 // are not OK.
-func pipeACL(t *testing.T, file, on, password string, servers ...*redistest.Node) (errors []string) {
+func pipeACL(t *testing.T, file, on, password string, servers ...*redistest.Node) (refusals []string) {
 	t.Helper()
 	redistest.RequirePrograms(t, "redis-cli")
 	code, commands, stderr := runCLI(t, "acl", file, "--on", on)
@@ -31,9 +33,9 @@ func pipeACL(t *testing.T, file, on, password string, servers ...*redistest.Node
 		cli.Stdin, cli.Env = strings.NewReader(commands), append(os.Environ(), "REDISCLI_AUTH="+password)
 		out, err := cli.CombinedOutput()
 		noError(t, err)
-		errors = append(errors, slices.DeleteFunc(strings.Split(string(out), "\n"), func(line string) bool { return line == "" || line == "OK" })...)
+		refusals = append(refusals, slices.DeleteFunc(strings.Split(string(out), "\n"), func(line string) bool { return line == "" || line == "OK" })...)
 	}
-	return errors
+	return refusals
 }
 
 func doOnAll(t *testing.T, servers []*redistest.Node, command string) (replies string) {
@@ -43,7 +45,14 @@ func doOnAll(t *testing.T, servers []*redistest.Node, command string) (replies s
 		args = append(args, word)
 	}
 	for _, n := range servers {
-		reply, err := n.Do(t.Context(), args...)
+		var reply any
+		var err error
+		noError(t, rig.Poll(t.Context(), 20*time.Millisecond, func() error {
+			if reply, err = n.Do(t.Context(), args...); errors.As(err, new(redistest.ReplyError)) {
+				return nil
+			}
+			return err // a promotion or demotion closes all connections
+		}))
 		noError(t, err)
 		replies += fmt.Sprint(reply)
 	}
@@ -83,8 +92,8 @@ func TestACLOnlyAddsRights(t *testing.T) {
 	configFor := func(user string) string {
 		return writeTempFile(t, fmt.Sprintf("sentinel: {addresses: [a]}\nredis: {username: %q, password: word}\nlisteners: [{address: ':1', master: m}]", user))
 	}
-	if errors := pipeACL(t, configFor(`it's"né\`), "nodes", "secret", n...); len(errors) > 0 {
-		t.Error(errors)
+	if refusals := pipeACL(t, configFor(`it's"né\`), "nodes", "secret", n...); len(refusals) > 0 {
+		t.Error(refusals)
 	}
 	if list := doOnAll(t, n, "ACL LIST"); !strings.Contains(list, `user it's"né\ off `) || strings.Contains(list, "nopass") {
 		t.Errorf("a new user must be off: %s", list)
