@@ -50,7 +50,24 @@ func aclCommand(flags *flag.FlagSet) action {
 	})
 }
 
+// withoutSharedUser returns cfg with a new user as redis.admin if clients act as a user that would get
+// holdfast's rights. The output may be piped into redis-cli before anyone has read a warning.
+func withoutSharedUser(out streams, cfg *config.Config) *config.Config {
+	for _, l := range cfg.Listeners {
+		if slices.ContainsFunc(rights.NodeNeeds(cfg, l.Master), func(need rights.Need) bool {
+			return rights.SharesUser(cfg, l, need.Login) && !slices.Equal(need.Features, []*rights.Feature{rights.CertificateUser})
+		}) {
+			separate := *cfg
+			separate.Redis.Admin = config.Login{Username: cmp.Or(cfg.LoginFor(l).Username, "holdfast") + "-admin", Password: "unknown"}
+			fmt.Fprintf(out.err, "# Warning: the clients of %s act as holdfast's user, so these rights are for a new one. Set it as redis.admin.\n", l.Address)
+			return &separate
+		}
+	}
+	return cfg
+}
+
 func printNodeACL(out streams, cfg *config.Config) {
+	cfg = withoutSharedUser(out, cfg)
 	type grant struct {
 		rights.Need
 		masters []string
@@ -72,11 +89,6 @@ func printNodeACL(out streams, cfg *config.Config) {
 			g.Login.Username = keys.Current().Certificate.Leaf.Subject.CommonName // as with tls-auth-clients-user CN
 		}
 		printGrant(out, "every node of "+strings.Join(g.masters, ", "), g.Login, "redis.admin", g.Features)
-		for _, l := range cfg.Listeners {
-			if rights.SharesUser(cfg, l, g.Login) && slices.Contains(g.masters, l.Master) && !slices.Equal(g.Features, []*rights.Feature{rights.CertificateUser}) {
-				fmt.Fprintf(out.err, "# Warning: the clients of %s act as this user too. To keep these rights from them, set redis.admin to another user.\n", l.Address)
-			}
-		}
 	}
 	fmt.Fprint(out.err, "# Then save the change: ACL SAVE with an aclfile, otherwise CONFIG REWRITE.\n# Besides their own commands, the clients' users need:\n")
 	for _, f := range rights.Used(cfg, rights.ClientFeatures) {

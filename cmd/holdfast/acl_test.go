@@ -64,7 +64,8 @@ func TestACLFollowsTheConfiguration(t *testing.T) {
 	for _, test := range []struct{ config, has, hasNot string }{
 		{"listeners: [{address: ':1', master: m}]", "ACL SETUSER holdfast +info,+replicaof,+config|set,+acl|list,ACL SETUSER watch +info,set redis.admin.username", "+wait,+function|list,SETUSER default"},
 		{"redis: {password: s3cret}\nlisteners: [{address: ':1', master: m, acknowledge: 1, reads: replicas}]", "ACL SETUSER default +info,+wait,default +spublish +function|list\n,&holdfast:wait", "Warning"},
-		{"redis: {password: s3cret}\nlisteners: [{address: ':1', master: m, trust: true}]", "Warning: the clients of :1", "+wait"},
+		{"redis: {password: s3cret}\nlisteners: [{address: ':1', master: m, trust: true}]", "Warning: the clients of :1,SETUSER holdfast-admin +info", "+wait,SETUSER default"},
+		{"redis: {username: own, password: s3cret}\nlisteners: [{address: ':1', master: m, trust: true, redis: {username: app, password: s3cret}}]", "SETUSER app-admin +info,redis.admin", "SETUSER app "},
 		{"redis: {username: app, password: s3cret, admin: {username: own, password: s3cret}}\nlisteners: [{address: ':1', master: m, trust: true, acknowledge: 1}]", "SETUSER own +info,+wait", "SETUSER app,Warning"},
 		{"redis: {username: own, password: s3cret}\nlisteners: [{address: ':1', master: m}, {address: ':2', master: m, acknowledge: 1, redis: {username: app, password: s3cret}}]",
 			"SETUSER own +info,SETUSER app +client|unblock +info +multi +exec +client|list +client|kill +config|get +role +wait\n", "own +spublish"},
