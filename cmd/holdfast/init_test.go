@@ -123,6 +123,15 @@ func TestInitLeavesOutWhatTheUserMayNotDo(t *testing.T) {
 	}
 }
 
+func TestInitKnowsWhichRenamedCommandsMatter(t *testing.T) {
+	for command, want := range map[string]config.OnCrash{"CONFIG": config.OnCrashRequest, "PUBSUB": config.OnCrashWait} {
+		c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1, Args: []string{"--rename-command", command, "HIDDEN"}})
+		if cfg, out := mustInit(t, "--sentinel", c.Sentinels[0].Addr, "--for", "queue"); cfg.Listeners[0].Acknowledge != 1 || cfg.Failover.OnCrash != want {
+			t.Errorf("without %s:\n%s", command, out)
+		}
+	}
+}
+
 func TestInitWritesOnlyANewFile(t *testing.T) {
 	c := redistest.New(t, redistest.Options{Replicas: 1, Sentinels: 1})
 	file := filepath.Join(t.TempDir(), "my holdfast.yaml")

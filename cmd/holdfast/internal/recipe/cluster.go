@@ -131,7 +131,9 @@ func (n *dataNode) read(conn *node.Conn) error {
 
 // describeRights says why a feature cannot be used on a server. It returns "" if it can.
 func describeRights(server string, r rights.Result) string {
-	absent := slices.DeleteFunc(slices.Clone(r.Absent), rights.NeedsRedis7) // holdfast does without these
+	absent := slices.DeleteFunc(slices.Clone(r.Absent), func(rule string) bool { // holdfast does without these
+		return rights.NeedsRedis7(rule) || rule == "+config|rewrite"
+	})
 	switch {
 	case len(r.Missing) > 0:
 		return fmt.Sprintf("holdfast's user lacks %s on %s", strings.Join(r.Missing, " "), server)
