@@ -3,6 +3,7 @@ package doctor
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"holdfast/config"
 	"holdfast/internal/testkit/redistest"
@@ -54,6 +55,16 @@ func TestReplicasThatDoNotConfirmAreExplained(t *testing.T) {
 		if got := Format(l.troubles); id != c.id || !strings.Contains(got, c.want) || c.wantNot != "" && strings.Contains(got, c.wantNot) {
 			t.Errorf("%s: want %q with %q and without %q, got:\n%s", name, c.id, c.want, c.wantNot, got)
 		}
+	}
+}
+
+func TestNoCommandRaisesPriority0(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Replicas: 1, Sentinels: 1, Priorities: []int{100, 0}, DownAfter: time.Minute})
+	d.cfg.Listeners[0].Acknowledge = 1
+	d.waitForTroubles("promotion-impossible replica-priority 0")
+	if got := Format(Examine(t.Context(), d.cfg, false)); strings.Contains(got, "SET replica-priority") {
+		t.Error(got)
 	}
 }
 

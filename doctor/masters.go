@@ -241,11 +241,8 @@ func (s Snapshot) checkPromotion(l *troubleList, m sentinel.MasterStats, replica
 	case len(replicas) == 0:
 		l.add("promotion-impossible", name, "", "master %s has no replica, so no failover from %s is possible; start a new, empty node with replicaof in its configuration file", name, m.View.Master)
 	case !slices.ContainsFunc(replicas, func(r sentinel.Replica) bool { return r.Priority != 0 }):
-		trouble := l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; add a replica, or give one a priority above 0, but only if it may become the master", name, m.View.Master)
-		// If the master is down, this replica is promoted at once, so it must have the most data.
-		if best := slices.MaxFunc(replicas, func(a, b sentinel.Replica) int { return cmp.Compare(a.Offset, b.Offset) }); !flagsOf(best).Down && best.Role != "master" {
-			s.suggestSetting(trouble, m, "replica-priority", "100", best.Address)
-		}
+		// No command is suggested, because a node with priority 0 may be one that must never be promoted.
+		l.add("promotion-impossible", name, "", "master %s: all replicas have replica-priority 0, so no failover from %s is possible; add a replica, or give one a priority above 0, but only if it may become the master", name, m.View.Master)
 	default:
 		r := replicas[0]
 		reason := cmp.Or(r.Refused, ReplicaProblem(r), "has replica-priority 0")
@@ -371,7 +368,7 @@ func (s Snapshot) checkNodes(l *troubleList, m sentinel.MasterStats) {
 		isMaster := n.Address == m.View.Master
 		switch {
 		case n.Refused && !isMaster:
-			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so clients that depend on that login would not be served after a failover to it; correct %s (holdfast rereads the file automatically)",
+			l.add("login-refused", name, n.Address, "replica %s of %s refuses holdfast's own login (%s), so after a failover to it holdfast could neither check it nor serve clients that depend on that login; correct %s (holdfast rereads the file automatically)",
 				n.Address, name, n.Fault, s.ownPasswordKeys())
 		case n.Fault != "" && slices.ContainsFunc(m.Replicas, func(r sentinel.Replica) bool { return r.Address == n.Address && isReplacingData(r) }):
 			// checkReplica reports why it does not answer.

@@ -53,7 +53,7 @@ type Node struct {
 	ackRefusals    []ackRefusal
 	timedOut       bool     // the poll got no reply in time
 	renamed        []string // those of Missing that may exist under another name
-	unrestricted   []string // users that may run every command
+	unrestricted   []string // users that are known to be allowed to promote it
 	noneRestricted bool     // all users are among them
 	skipped        skippedChecks
 }
@@ -210,7 +210,7 @@ func (n *polledNode) query(c *node.Conn) error {
 	n.Settings, err = nodeinfo.ReadConfig(replies[len(sections):]...)
 	n.skip(aboutSettings, "CONFIG GET", err)
 	if aclRules, err := users.Strings(); err == nil {
-		n.users, n.AuthOptional, n.unrestricted = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules), unrestrictedUsers(aclRules)
+		n.users, n.AuthOptional, n.unrestricted = parseUsers(aclRules, n.Version), defaultUserIsOpen(aclRules), unrestrictedUsers(aclRules, n.Version)
 		n.noneRestricted = len(n.unrestricted) == len(aclRules)
 	} else if !n.predatesACL() {
 		n.skip(aboutUsers, "ACL LIST", err)

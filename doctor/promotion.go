@@ -142,13 +142,34 @@ func forbiddenPromotionCommand(c *node.Conn, user string, missing []string) (str
 	return "", nil
 }
 
-// unrestrictedUsers returns the users that, according to ACL LIST, may run every command.
-func unrestrictedUsers(aclRules []string) (names []string) {
+// unrestrictedUsers returns the users whose line in ACL LIST shows that they may promote a node. Since
+// Redis 7, ACL DRYRUN decides for those that lack some command.
+func unrestrictedUsers(aclRules []string, version node.Version) (names []string) {
 	for _, line := range aclRules {
 		root, _, _ := strings.Cut(line, " (") // a selector only adds rights
-		if rules := strings.Fields(root); len(rules) > 2 && rules[len(rules)-1] == "+@all" {
+		if rules := strings.Fields(root); len(rules) > 2 && (rules[len(rules)-1] == "+@all" || version.Lacks(node.Version{Major: 7}) && allowsPromotion(rules)) {
 			names = append(names, rules[1])
 		}
 	}
 	return names
+}
+
+// allowsPromotion reports whether rules allow each command of a promotion by name, or with +@all.
+func allowsPromotion(rules []string) bool {
+	for _, needed := range []string{"multi", "exec", "slaveof", "config|rewrite", "client|kill"} {
+		command, _, _ := strings.Cut(needed, "|")
+		allowed := false
+		for _, rule := range rules {
+			switch {
+			case rule == "+@all", rule == "+"+needed, rule == "+"+command:
+				allowed = true
+			case strings.HasPrefix(rule, "-@"), rule == "-"+command: // the category may contain it
+				allowed = false
+			}
+		}
+		if !allowed {
+			return false
+		}
+	}
+	return true
 }

@@ -166,12 +166,6 @@ var remedyCases = []remedyCase{
 	{id: "writes-stop", substr: "min-replicas-to-write",
 		cause: func(d *deployment) { d.saveSetting(d.Nodes[1:2], "min-replicas-to-write", "2") },
 		check: crashAndGet(1, "min-replicas-to-write", "1")},
-	{id: "promotion-impossible", substr: "replica-priority",
-		cause: func(d *deployment) {
-			d.saveSetting(d.Nodes[1:], "replica-priority", "0")
-			d.crash(d.Sentinels...) // makes them read the priorities now
-		},
-		check: func(d *deployment) { d.crash(slices.Concat(d.Nodes[1:], d.Sentinels)...) }},
 	{id: "acknowledge-unequal", substr: "replica-priority",
 		cause: func(d *deployment) {
 			d.cfg.Listeners[0].Acknowledge = 1

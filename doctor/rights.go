@@ -24,7 +24,7 @@ const maxNamedFeatures = 5
 // checkSentinelCommands checks that each Sentinel is a real one, and grants the rights that cfg needs.
 func checkSentinelCommands(ctx context.Context, l *troubleList, cfg *config.Config, stats sentinel.Stats, master string) {
 	sentinels := node.Servers{TLS: cfg.Sentinel.TLS, Key: "sentinel.tls", Dial: new(net.Dialer).DialContext}
-	features := rights.Used(cfg, rights.SentinelFeatures)
+	features := slices.DeleteFunc(rights.Used(cfg, rights.SentinelFeatures), func(f *rights.Feature) bool { return f == rights.MasterList }) // only init needs it
 	for _, s := range stats.Sentinels {
 		if !s.Connected {
 			continue
@@ -78,6 +78,7 @@ func (p *NodePoller) checkNodeRights(ctx context.Context, l *troubleList, cfg *c
 			found = rights.Check(c, need.Features...)
 			return found.Err
 		})
+		reportAbsentCommands(l, n, need, found)
 		requests := slices.Contains(need.Features, rights.Request)
 		switch {
 		case len(found.Missing) > 0:
@@ -88,6 +89,32 @@ func (p *NodePoller) checkNodeRights(ctx context.Context, l *troubleList, cfg *c
 			l.skipped.addError(n, aboutOwnRights, "MULTI", err) // no other refusal ends the check
 		}
 	}
+}
+
+// reportAbsentCommands adds one trouble for the commands that rename-command has taken from holdfast on n.
+func reportAbsentCommands(l *troubleList, n Node, need rights.Need, found rights.Result) {
+	// Older servers never had some, which is another trouble.
+	if len(found.Absent) == 0 || !n.Version.Known() || n.predatesACL() {
+		return
+	}
+	var commands, names []string
+	for _, rule := range found.Absent {
+		command, _, _ := strings.Cut(rule[1:], "|")
+		commands = appendNew(commands, strings.ToUpper(command))
+	}
+	for _, f := range need.Features {
+		if len(found.For(f).Absent) > 0 && len(names) < maxNamedFeatures {
+			names = append(names, f.Name)
+		}
+	}
+	id, subject := ID("rights-missing"), "node "+n.Address+" of "+n.Master
+	// A demotion works without CONFIG REWRITE.
+	needed := slices.DeleteFunc(found.For(rights.Request, rights.Restart).Absent, func(rule string) bool { return rule == "+config|rewrite" })
+	if slices.Contains(need.Features, rights.Request) && len(needed) > 0 {
+		id, subject = "request-forbidden", requestFailure(n, len(found.For(rights.Request).Absent) > 0)
+	}
+	l.add(id, n.Master, n.Address, "%s: rename-command has renamed or disabled %s, which holdfast uses for %s; restrict users with ACL rules instead",
+		subject, strings.Join(commands, ", "), strings.Join(names, ", "))
 }
 
 // reportNodeRights adds one trouble for all the rules that a login lacks on n.

@@ -54,3 +54,11 @@ func TestOnlyTheClientsLoginBarsClients(t *testing.T) {
 	d.cfg.Redis.Admin, d.cfg.Redis.Login = d.cfg.Redis.Login, d.cfg.Redis.Admin
 	d.waitForTroubles("clients-barred "+d.Nodes[0].Addr+" refuses the login for the clients", "login-refused "+d.Nodes[1].Addr+" refuses the login for the clients")
 }
+
+func TestDisabledCommandsOfHoldfastAreReported(t *testing.T) {
+	t.Parallel()
+	d := deploy(t, redistest.Options{Sentinels: 1, DownAfter: time.Minute, Args: []string{"--rename-command", "PUBSUB", ""}})
+	d.waitForTroubles("rights-missing disabled PUBSUB, which holdfast uses for holdfast switchover")
+	d.cfg.Failover.OnCrash = config.OnCrashRequest
+	d.waitForTroubles("request-forbidden disabled PUBSUB")
+}

@@ -47,7 +47,7 @@ var (
 		"set redis.password (HOLDFAST_REDIS_PASSWORD) or redis.admin"}
 	causeNoReply  = skipCause{"there was no reply within sentinel.timeout", "check the server and the network to it, and run doctor again"}
 	causeNoDryRun = skipCause{"the Sentinels' user is restricted, and ACL DRYRUN needs Redis 7",
-		"check with ACL GETUSER that it may run " + strings.Join(promotionCommands, ", ")}
+		"check with ACL GETUSER that it may run MULTI, EXEC, SLAVEOF, CONFIG REWRITE and CLIENT KILL"}
 	causeNoSentinel = skipCause{"CLIENT LIST shows no connection that a Sentinel has named",
 		`check that the Sentinels reach the node, and that their user ("sentinel auth-user") has +client|setname`}
 	causeVersions = skipCause{"each version lists rights differently", "run doctor again once all nodes have the same version"}
@@ -164,7 +164,8 @@ func nameServers(addrs []string) string {
 }
 
 // reportSkippedAttempts adds a trouble for the attempts that say nothing about a listener. A partial
-// attempt does say something: the listener has passed on the reply of a node.
+// attempt does say something: the listener has passed on the reply of a node. It is no warning, because
+// a healthy listener may exclude doctor, as with networks.
 func reportSkippedAttempts(l *troubleList, attempts []Attempt) {
 	var skipped []string
 	for _, a := range attempts {
@@ -173,6 +174,6 @@ func reportSkippedAttempts(l *troubleList, attempts []Attempt) {
 		}
 	}
 	if len(skipped) > 0 {
-		l.add("checks-skipped", "", "", "doctor could not check what an application gets, so try that with its own client: %s", strings.Join(skipped, "; "))
+		l.add("checks-skipped", "", "", "doctor could not check what an application gets, so try that with its own client: %s", strings.Join(skipped, "; ")).Severity = Info
 	}
 }

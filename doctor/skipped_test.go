@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -103,9 +104,16 @@ func TestChecksLeftOutAfterFailoverAreNamed(t *testing.T) {
 	d.waitForTroubles("checks-skipped a failover has just ended")
 }
 
-func TestSentinelUserOnRedis62IsCheckedOnlyIfUnrestricted(t *testing.T) {
+func TestSentinelUserOnRedis62IsCheckedByItsRules(t *testing.T) {
 	t.Parallel()
 	d := deploy(t, redistest.Options{Server: redistest.RequireServer(t, redistest.Redis62), Replicas: 1, Sentinels: 1, DownAfter: time.Minute})
+	if got := d.find("checks-skipped"); got != "" {
+		t.Error(got)
+	}
+	d.do(d.Nodes, "ACL", "SETUSER", "admin", "on", ">word", "~*", "&*", "+@all")
+	d.cfg.Redis.Admin = config.Login{Username: "admin", Password: "word"}
+	d.do(d.Nodes, "ACL", "SETUSER", "default", "-@all", "+multi", "+slaveof", "+ping", "+exec", "+subscribe", "+config|rewrite", "+role", "+publish", "+info",
+		"+client|setname", "+client|kill", "+script|kill", "+acl", "+psync", "+replconf")
 	if got := d.find("checks-skipped"); got != "" {
 		t.Error(got)
 	}
@@ -113,10 +121,11 @@ func TestSentinelUserOnRedis62IsCheckedOnlyIfUnrestricted(t *testing.T) {
 	d.wantSkipped(aboutPromotion, "needs Redis 7")
 }
 
-func TestSkippedListenerIsAWarning(t *testing.T) {
+func TestSkippedListenerIsNamed(t *testing.T) {
 	t.Parallel()
 	inst := deployListeners(t, redistest.Options{Sentinels: 1}, "{networks: [192.0.2.0/24]}").startHoldfast()
-	if got := Format(ExamineRunning(t.Context(), inst.cfg, inst.status()).Troubles); !strings.Contains(got, "not in the listener's networks  [checks-skipped]") {
+	got := Format(ExamineRunning(t.Context(), inst.cfg, inst.status()).Troubles)
+	if !regexp.MustCompile(`(?m)^info .*not in the listener's networks  \[checks-skipped]`).MatchString(got) {
 		t.Error(got)
 	}
 }
