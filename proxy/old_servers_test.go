@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -82,6 +83,12 @@ func TestOldServerCommandsSurviveFailover(t *testing.T) {
 		host, port, _ := strings.Cut(two.Addr, ":")
 		env.doOnNode(one, "SLAVEOF", host, port)
 		writer.sendCommand("INCR", "n")
+		// A write whose refusal is still on its way at the switch is uncertain.
+		eventually(t, "the writer to be held", func() bool {
+			return slices.ContainsFunc(env.proxy.Clients(), func(c ClientStats) bool {
+				return c.Address == writer.nc.LocalAddr().String() && c.State == "waiting"
+			})
+		})
 		env.switchMaster(twoAddr)
 		writer.expect(integer(1))
 		writer.doExpect(integer(1), "RPUSH", "q", "job")
