@@ -32,7 +32,7 @@ func (r *ackRights) needCheck(now instant) bool { return r.refusal == "" && now 
 // explain describes the refusal and its remedy.
 func (r *ackRights) explain() string {
 	return "the master refuses holdfast's requests for confirmation (" + r.refusal +
-		"); holdfast's own login (redis.admin, or else redis) needs the right password, +role +wait and, since Redis 7, +spublish &" + ackChannel
+		"); holdfast's own login (redis.admin or redis.username) needs the right password, +role +wait and, since Redis 7, +spublish &" + ackChannel
 }
 
 // suffix returns the end of an error about an unconfirmed command, which names any refusal.
