@@ -185,7 +185,7 @@ func TestDrainWithoutAMaster(t *testing.T) {
 	c.send(encodeCommand("SET k 1"))
 	eventually(t, "the client to be held", func() bool { return env.proxy.Stats().Masters[0].Waiting == 1 })
 	done := env.startDrain()
-	env.switchMaster(b.Addr())
+	env.announceMaster(b.Addr()) // the loop may end before switchMaster has seen it apply the View
 	c.expect(ok)
 	idle.expectClosed()
 	c.expectClosed()
