@@ -3,7 +3,6 @@ package main
 import (
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -40,8 +39,8 @@ func TestDoctorPredictsFailedFailover(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &troubles); err != nil || code != exitAtRisk {
 		t.Fatalf("doctor: exit code %d, error %v, output: %s%s", code, err, out, output)
 	}
-	if len(troubles) != 1 || troubles[0].ID != "promotion-impossible" || !strings.Contains(troubles[0].Command, "CONFIG SET replica-priority 100") {
-		t.Errorf("troubles = %+v, want only promotion-impossible, with a fix", troubles)
+	if len(troubles) != 1 || troubles[0].ID != "promotion-impossible" || troubles[0].Command != "" {
+		t.Errorf("troubles = %+v, want only promotion-impossible, and no command that raises a priority", troubles)
 	}
 	if code, output := env.switchover("--dry-run"); code != exitFailure || !strings.Contains(output, "has replica-priority 0") || !strings.Contains(output, "trouble: master mymaster: all replicas") {
 		t.Errorf("dry run: exit code %d, output: %s", code, output)
@@ -50,8 +49,8 @@ func TestDoctorPredictsFailedFailover(t *testing.T) {
 		t.Errorf("SENTINEL FAILOVER: %v, want NOGOODSLAVE", err)
 	}
 
-	if out, err := exec.CommandContext(t.Context(), "sh", "-c", troubles[0].Command).CombinedOutput(); err != nil {
-		t.Fatalf("%s: %v: %s", troubles[0].Command, err, out)
+	if _, err := env.Nodes[1].Do(t.Context(), "CONFIG", "SET", "replica-priority", "100"); err != nil {
+		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(testTimeout); ; { // until the Sentinels have read the new priority
 		code, out, output := runCLI(t, "doctor", "-c", env.file)
