@@ -47,6 +47,7 @@ func commands() []command {
 		{"ready", "", "check whether a running holdfast can serve clients", aboutReady, examplesReady, probeCommand("/readyz")},
 		{"health", "", "check whether a running holdfast is alive, for container health checks", aboutHealth, examplesHealth, probeCommand("/healthz")},
 		{"clients", "", "list the clients of a running holdfast, or disconnect one", aboutClients, examplesClients, clientsCommand},
+		{"top", "", "show which clients cause the load", aboutTop, examplesTop, topCommand},
 		{"slowlog", "", "list slow commands and the clients that sent them", aboutSlowlog, examplesSlowlog, slowlogCommand},
 		{"switchover", "[MASTER]", "make another node the Redis master without losing writes", aboutSwitchover, examplesSwitchover, switchoverCommand},
 		{"reload", "", "apply a new configuration or binary without disconnecting clients", aboutReload, examplesReload, reloadCommand},

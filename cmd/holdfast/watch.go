@@ -3,13 +3,10 @@ package main
 import (
 	"context"
 	"fmt"
-	"os"
 	"os/signal"
 	"strings"
 	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 const watchInterval = time.Second
@@ -30,7 +27,7 @@ func watch(ctx context.Context, out streams, show func(context.Context, streams)
 	defer stop()
 	tick := time.Tick(watchInterval)
 	for {
-		if rows := terminalHeight(out); rows == 0 {
+		if rows := terminalSize(out).rows; rows == 0 {
 			show(ctx, out)
 		} else {
 			var text strings.Builder
@@ -54,18 +51,4 @@ func fitLines(text string, rows int) []string {
 		return lines
 	}
 	return append(lines[:rows-1], fmt.Sprintf("... %d more lines; run without --watch to see them", len(lines)-rows+1))
-}
-
-// terminalHeight returns the number of rows of the terminal that out writes to, or 0 if it is not a
-// terminal.
-func terminalHeight(out streams) int {
-	f, ok := out.out.(*os.File)
-	if !ok {
-		return 0
-	}
-	size, err := unix.IoctlGetWinsize(int(f.Fd()), unix.TIOCGWINSZ)
-	if err != nil {
-		return 0
-	}
-	return int(size.Row)
 }
