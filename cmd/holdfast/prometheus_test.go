@@ -140,6 +140,7 @@ func TestDashboardAndAlertsWorkInPrometheus(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	prom.await(fmt.Sprintf(`(%s) and on (address) holdfast_master_info{address=%q} and on () count(%[1]s) == 1`, panels["Master node"], master.Addr))
 	for _, s := range c.Sentinels[1:] {
 		s.Kill()
 	}
