@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"holdfast/internal/recent"
 	"holdfast/internal/testkit/redistest"
 )
 
@@ -130,6 +132,10 @@ func alertName(id ID) string {
 // doctorOnlyIDs are the troubles that a running holdfast never reports, so no alert could fire.
 var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certificate-mismatch", "checks-skipped", "listener-failed", "request-forbidden", "sentinel-is-holdfast", "vip-bypassed"}
 
+// pastEventIDs are the troubles that end recent.Window after their event, so their alerts cannot wait
+// that long.
+var pastEventIDs = []ID{"clients-turned-away", "data-lost", "lineage-broken", "log-dropped", "reply-unexpected", "vip-alarm", "vip-failure", "vip-rejected", "writes-unreplicated"}
+
 // alertingIDs returns the sorted IDs of the warning and critical troubles of a running holdfast.
 func alertingIDs() []ID {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(severities)), func(id ID) bool { return severities[id] == Info || slices.Contains(doctorOnlyIDs, id) })
@@ -140,6 +146,9 @@ func TestAlertsAreUpToDateAndFire(t *testing.T) {
 	documented, want := readDocSections(t), alertsHeader
 	for _, id := range alertingIDs() {
 		pendingFor := map[Severity]string{Critical: "30s", Warning: "5m"}[severities[id]]
+		if slices.Contains(pastEventIDs, id) {
+			pendingFor = "30s"
+		}
 		want += fmt.Sprintf(`      - alert: %s
         expr: holdfast_trouble{id="%s"} > 0
         for: %s
@@ -175,8 +184,14 @@ func checkWithPromtool(t *testing.T) {
 	expectAlert("HoldfastCommandsUnconfirmed", "severity: warning, master: main", "Writes to main were executed, but too few replicas confirmed them (acknowledge)")
 	expectAlert("HoldfastAddressOwners", "severity: critical, vip: redis", "The virtual addresses of redis have 2 owners instead of 1")
 	for _, id := range alertingIDs() {
-		tests += fmt.Sprintf("      - {series: 'holdfast_trouble{id=\"%s\"}', values: '0x40 1x40'}\n", id)
-		expectAlert(alertName(id), fmt.Sprintf("severity: %s, id: %s", severities[id], id), ": "+readDocSections(t)[id].summary)
+		values := "0x40 1x40"
+		labels, summary := fmt.Sprintf("severity: %s, id: %s", severities[id], id), ": "+readDocSections(t)[id].summary
+		if slices.Contains(pastEventIDs, id) { // one event in the first minute, and another after 12 minutes
+			values = fmt.Sprintf("0 1x%d 0x27 1x%[1]d 0", recent.Window/(15*time.Second)-1)
+			expected += fmt.Sprintf("      - {eval_time: 2m, alertname: %s, exp_alerts: [{exp_labels: {%s}, exp_annotations: {summary: %q}}]}\n", alertName(id), labels, summary)
+		}
+		tests += fmt.Sprintf("      - {series: 'holdfast_trouble{id=\"%s\"}', values: '%s'}\n", id, values)
+		expectAlert(alertName(id), labels, summary)
 	}
 	testRules(t, tests+expected)
 }

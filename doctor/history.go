@@ -5,44 +5,31 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"holdfast/internal/recent"
 )
 
 // History records when each trouble began and logs troubles. It is safe for concurrent use.
 type History struct {
 	mu       sync.Mutex
 	troubles map[troubleKey]*troubleState
-	counters map[string]*counterState
-}
 
-// counterState tracks the recent increase of a counter.
-type counterState struct {
-	total       uint64
-	baseline    uint64 // value of total before the recent increase
-	increasedAt time.Time
+	counters  recent.Counters
+	baselines map[string]uint64
 }
-
-// recentWindow is how long an increase is reported after the counter stops growing.
-const recentWindow = 5 * time.Minute
 
 // RecentIncrease returns how much the named counter has grown since it last stayed constant for
 // five minutes. The first value seen is the baseline.
 func (h *History) RecentIncrease(now time.Time, name string, total uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	counter := h.counters[name]
-	if counter == nil {
-		if h.counters == nil {
-			h.counters = make(map[string]*counterState)
-		}
-		counter = &counterState{total: total, baseline: total}
-		h.counters[name] = counter
+	if h.baselines == nil {
+		h.baselines = make(map[string]uint64)
 	}
-	if total > counter.total {
-		counter.total, counter.increasedAt = total, now
-	} else if now.Sub(counter.increasedAt) > recentWindow {
-		counter.baseline = counter.total
+	if _, seen := h.baselines[name]; !seen {
+		h.baselines[name] = total
 	}
-	return counter.total - counter.baseline
+	return h.counters.Observe(now, name, total-min(total, h.baselines[name]), "").Count
 }
 
 // troubleKey identifies a trouble independently of its text.

@@ -12,6 +12,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
+	"holdfast/internal/recent"
 	"holdfast/internal/replicalimit"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -41,8 +42,9 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",
 			traffic.Name, plural.Count(n, "write"))
 	}
-	if m.Losses > 0 {
-		l.add("data-lost", traffic.Name, m.View.Master, "master %s restarted with an older or empty data set (%s since holdfast started); restore a backup if you need the lost data", traffic.Name, plural.Count(m.Losses, "time"))
+	if recent.Includes(s.Now, m.LastLoss.At) {
+		l.add("data-lost", traffic.Name, m.LastLoss.Node, "master %s restarted with an older or empty data set (%s since holdfast started), most recently on %s at %s; restore a backup if you need the lost data",
+			traffic.Name, plural.Count(m.Losses, "time"), m.LastLoss.Node, m.LastLoss.At.UTC().Format("15:04:05 MST"))
 	}
 	for _, trouble := range m.Troubles {
 		if trouble.Kind == "failover-unsafe" {
@@ -124,8 +126,8 @@ func checkClients(l *troubleList, m sentinel.MasterStats, traffic proxy.MasterSt
 			withCommand("holdfast clients")
 	}
 	if traffic.Unexpected > 0 {
-		l.add("reply-unexpected", traffic.Name, m.View.Master, "master %s sent %s that no client was waiting for; this is a bug in holdfast or in the server, please report it",
-			traffic.Name, plural.Count(traffic.Unexpected, "reply"))
+		l.add("reply-unexpected", traffic.Name, traffic.UnexpectedFrom, "master %s recently sent %s that no client was waiting for, the last from %s; this is a bug in holdfast or in the server, please report it",
+			traffic.Name, plural.Count(traffic.Unexpected, "reply"), cmp.Or(traffic.UnexpectedFrom, "an unknown node"))
 	}
 }
 

@@ -12,8 +12,7 @@ import (
 	"holdfast/vip"
 )
 
-// checkRouters reports troubles of virtual addresses. Rejected adverts and alarms stay reported
-// until a restart, because they mean that two nodes own, or owned, the addresses at the same time.
+// checkRouters reports troubles of virtual addresses.
 func (s Snapshot) checkRouters(l *troubleList) {
 	for _, r := range s.Routers {
 		for _, a := range r.Addresses {
@@ -31,13 +30,13 @@ func (s Snapshot) checkRouters(l *troubleList) {
 			l.add("vip-unfit", "", r.Name, "vip %s: this machine cannot fully serve clients (VRRP state: %s): %s", r.Name, r.State, r.Shortcoming)
 		}
 		if counts := legible.Counts(r.Rejected); counts != "" {
-			l.add("vip-rejected", "", r.Name, "vip %s: holdfast has rejected VRRP adverts since it started (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, counts)
+			l.add("vip-rejected", "", r.Name, "vip %s: holdfast recently rejected VRRP adverts (count by reason: %s), so two machines may own the addresses at once; compare the VRRP settings of all machines", r.Name, counts)
 		}
 		if counts := legible.Counts(r.Alarms); counts != "" {
-			l.add("vip-alarm", "", r.Name, "vip %s: VRRP conflicts were detected since holdfast started (count by kind: %s); see the log for details", r.Name, counts)
+			l.add("vip-alarm", "", r.Name, "vip %s: VRRP conflicts were detected recently (count by kind: %s); see the log for details", r.Name, counts)
 		}
 		if counts := legible.Counts(r.Failures); counts != "" {
-			l.add("vip-failure", "", r.Name, "vip %s: network operations have failed since holdfast started (count by operation: %s); see the log for the errors", r.Name, counts)
+			l.add("vip-failure", "", r.Name, "vip %s: network operations failed recently (count by operation: %s); see the log for the errors", r.Name, counts)
 		}
 	}
 }

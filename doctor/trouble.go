@@ -58,6 +58,9 @@ func (t Trouble) Concerns(master string) bool {
 
 // Snapshot is the input of the checks: the state of the Sentinels, the proxy, the virtual routers
 // and the Redis nodes at one point in time.
+//
+// Unexpected replies and the routers' rejections, alarms and failures are reported if their counts
+// are above zero, so a caller that keeps running passes only their recent increase.
 type Snapshot struct {
 	Now         time.Time
 	Sentinel    sentinel.Stats

@@ -104,7 +104,7 @@ func healthyFixture() *fixture {
 }
 
 func (f *fixture) server() *Server {
-	return New("127.0.0.1:0", Build{Version: "v1.2.3", Commit: "0123abc", Go: "go1.26"}, Sources{
+	s := New("127.0.0.1:0", Build{Version: "v1.2.3", Commit: "0123abc", Go: "go1.26"}, Sources{
 		Alive:    func(context.Context) error { return nil },
 		Sentinel: func() sentinel.Stats { return f.sentinel },
 		Proxy:    func() proxy.Stats { return f.proxy },
@@ -112,6 +112,8 @@ func (f *fixture) server() *Server {
 		Moves:    func() Moves { return Moves{Gone: 200, Come: 198, Ended: 2, Longest: 0.081} },
 		Reload:   func() Reload { return Reload{TookOver: time.Unix(1700000000, 0), Clients: 12, Longest: 0.25} },
 	}, zerolog.New(io.Discard))
+	s.recentCounts.Observe(noon.Add(-time.Hour), "turned away", healthyFixture().proxy.TurnedAway, "") // no trouble any more
+	return s
 }
 
 // master returns the Sentinel statistics of the only master.

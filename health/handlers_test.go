@@ -221,7 +221,7 @@ func TestTroubleIDs(t *testing.T) {
 			f.proxy.Masters = append(f.proxy.Masters, proxy.MasterStats{Name: "mymaster/replicas"})
 			f.sentinel.Deputies = []*sentinel.View{{Name: "mymaster/replicas", State: sentinel.Doubt}}
 		}, "replicas-unserved"},
-		{func(f *fixture) { f.master().Losses = 1 }, "data-lost"},
+		{func(f *fixture) { f.master().Losses, f.master().LastLoss.At = 1, time.Now() }, "data-lost"},
 		{func(f *fixture) { f.master().Troubles = []sentinel.Trouble{{Kind: "lineage-broken"}} }, "lineage-broken"},
 		{func(f *fixture) {
 			f.proxy.Masters[0].Clients, f.proxy.Masters[0].Pinned = 90, map[string]int{"client": 11, "watch": 80}

@@ -28,6 +28,7 @@ import (
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/handover"
+	"holdfast/internal/recent"
 	"holdfast/loglimit"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -133,6 +134,7 @@ type Server struct {
 	routes         http.Handler
 	limiter        connLimiter
 	troubleHistory doctor.History
+	recentCounts   recent.Counters
 	statsHistory   history
 	services       services
 

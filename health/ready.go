@@ -13,22 +13,16 @@ import (
 
 // snapshot collects the current state from s.sources.
 func (s *Server) snapshot() doctor.Snapshot {
-	now, proxyStats := time.Now(), s.sources.Proxy()
-	unreplicated := make(map[string]uint64)
-	for _, m := range proxyStats.Masters {
-		unreplicated[m.Name] = s.troubleHistory.RecentIncrease(now, "unreplicated "+m.Name, m.Refused["unreplicated"])
-	}
 	return doctor.Snapshot{
-		Now: now, Sentinel: s.sources.Sentinel(), Proxy: proxyStats, Routers: s.sources.Routers(), Nodes: s.sources.nodes(),
-		TurnedAway: s.troubleHistory.RecentIncrease(now, "turned away", proxyStats.TurnedAway), LostLines: s.troubleHistory.RecentIncrease(now, "lines", s.sources.lostLines()),
-		ReloadFault: s.sources.reload().Fault, Unreplicated: unreplicated, Listeners: s.sources.Listeners, Config: s.sources.Config,
+		Now: time.Now(), Proxy: s.sources.Proxy(), Sentinel: s.sources.Sentinel(), Routers: s.sources.Routers(), Nodes: s.sources.nodes(),
+		ReloadFault: s.sources.reload().Fault, Listeners: s.sources.Listeners, Config: s.sources.Config,
 		Handover: s.sources.handover(),
 	}
 }
 
 // troubles returns the troubles of snap, and records when they began and which masters are served.
 func (s *Server) troubles(snap doctor.Snapshot) []doctor.Trouble {
-	troubles := s.troubleHistory.SetSince(snap.Now, snap.Troubles())
+	troubles := s.troubleHistory.SetSince(snap.Now, s.withRecentCounts(snap).Troubles())
 	s.services.record(snap, troubles)
 	return troubles
 }

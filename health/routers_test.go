@@ -22,9 +22,9 @@ func TestRouterTroubles(t *testing.T) {
 		"fault": {func(r *vip.Stats) { r.State, r.Why = vip.Fault, "interface eth0 is down" },
 			"vip redis: this machine cannot own 10.0.0.100: interface eth0 is down"},
 		"rejected": {func(r *vip.Stats) { r.Rejected["ttl"], r.Rejected["password"] = 1, 20 },
-			"vip redis: holdfast has rejected VRRP adverts since it started (count by reason: password 20, ttl 1), so two machines may own the addresses at once; compare the VRRP settings of all machines"},
-		"alarm":   {func(r *vip.Stats) { r.Alarms["two_owners"] = 3 }, "vip redis: VRRP conflicts were detected since holdfast started (count by kind: two_owners 3); see the log for details"},
-		"failure": {func(r *vip.Stats) { r.Failures["take"] = 1 }, "vip redis: network operations have failed since holdfast started (count by operation: take 1); see the log for the errors"},
+			"vip redis: holdfast recently rejected VRRP adverts (count by reason: password 20, ttl 1), so two machines may own the addresses at once; compare the VRRP settings of all machines"},
+		"alarm":   {func(r *vip.Stats) { r.Alarms["two_owners"] = 3 }, "vip redis: VRRP conflicts were detected recently (count by kind: two_owners 3); see the log for details"},
+		"failure": {func(r *vip.Stats) { r.Failures["take"] = 1 }, "vip redis: network operations failed recently (count by operation: take 1); see the log for the errors"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := healthyFixture()

@@ -111,6 +111,8 @@ type master struct {
 	lastUsed    atomic.Pointer[sentinel.View] // the newest View under which a client's command was written, or nil
 	inFailover  atomic.Bool                   // set by watchViews from the end of a serving View until no client is waiting
 
+	unexpectedFrom atomic.Pointer[string] // see MasterStats.UnexpectedFrom
+
 	unansweredSince func(addr string) time.Time // see sentinel.Tracker.UnansweredSince
 	outageSince     atomic.Int64                // an instant, or 0; set by watchOutages, for a handover
 

@@ -94,6 +94,7 @@ func (l *loop) handleEarlyReply(u *upstream, typ byte, frame []byte) (deliver bo
 
 // reportUnexpectedReply counts and logs a reply that no command is waiting for.
 func (l *loop) reportUnexpectedReply(u *upstream, frame []byte, action string) {
+	u.backend.master.unexpectedFrom.Store(&u.view.Master) // first, so that a snapshot with the count has it
 	u.backend.counters.add(statUnexpectedReplies, 1)
 	l.rateLimited("stray reply", l.log.Error()).Str("master", u.backend.master.name).Str("node", u.view.Master).Str("reply", describeReply(frame)).
 		Msg("unexpected reply from the node; " + action)

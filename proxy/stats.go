@@ -217,6 +217,8 @@ type MasterStats struct {
 	Carried []FailoverReport   `json:"carried"`           // the last ten failovers, oldest first
 	Reads   []ReplicaReadStats `json:"reads"`             // reads from replicas (listeners[].reads), by replica address
 
+	UnexpectedFrom string `json:"-"` // the node that sent the latest of the Unexpected replies
+
 	Commands []CommandStats `json:"by_command"` // statistics by command name, most frequent first
 	Counters
 }
@@ -279,6 +281,9 @@ func (p *Proxy) Stats() Stats {
 	for _, m := range p.masters {
 		ms := MasterStats{Name: m.name, Waiting: int(m.waiting.Load()), MaxWait: p.maxWait(m).Seconds(), Counters: p.counters(m)}
 		ms.Trouble, ms.Barred, ms.Carried = m.troubleAndFailovers()
+		if node := m.unexpectedFrom.Load(); node != nil {
+			ms.UnexpectedFrom = *node
+		}
 		ms.Reads, ms.Commands = m.replicaReadStats(), p.commandStats(m)
 		for _, lis := range p.listeners {
 			if lis.master == m {

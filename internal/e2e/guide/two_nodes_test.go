@@ -243,7 +243,7 @@ func TestVirtualAddressTroubles(t *testing.T) {
 		RouterID: 51, Priority: 50, AdvertInterval: time.Second, Version: 2, Source: witness.Addr,
 		Peers: []netip.Addr{n1.Addr, n2.Addr}, Addresses: []netip.Addr{defaultVIP},
 	})
-	n1.awaitTrouble("vip-rejected", "since it started")
+	n1.awaitTrouble("vip-rejected", "recently rejected")
 
 	env.must(n1.RunIP("xfrm policy add dst " + n2.Addr.String() + " proto 112 dir out action block")) // like a firewall
 	n1.awaitTrouble("vip-failure", "send")

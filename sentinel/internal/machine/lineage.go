@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
+	"holdfast/internal/recent"
 )
 
 // isPromotedReplica reports whether the last probe of addr shows a master that was a replica of the
@@ -38,6 +39,9 @@ type Lineage struct {
 	Losses    uint64 `json:"Losses"` // restarts that lost data
 	Breaks    uint64 `json:"Breaks"` // new masters with unrelated data
 	LostBytes uint64 `json:"LostBytes"`
+
+	LastLoss  recent.Event `json:"LastLoss,omitzero"`  // the latest of Losses
+	LastBreak recent.Event `json:"LastBreak,omitzero"` // when and where Broken was set
 }
 
 // dataSample is what a master reported about its data at one point in time.
@@ -146,6 +150,9 @@ func (m *Machine) checkLineage(p Probe) {
 // that it does.
 func (m *Machine) setBroken(reason string) {
 	m.lineage.Broken, m.lineage.Refused = reason, reason != "" && m.opts.Lineage == config.LineageRequire
+	if reason != "" {
+		m.lineage.LastBreak = recent.Event{At: m.now, Node: m.addr}
+	}
 }
 
 // checkNewMasterLineage checks how much of the previous master's data a new master has.

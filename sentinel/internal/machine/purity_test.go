@@ -13,7 +13,7 @@ import (
 
 func TestMachineHasNoNetworkClockOrGoroutine(t *testing.T) {
 	allowed := strings.Fields(`cmp context errors fmt maps math slices strconv strings sync/atomic time
-		holdfast/config holdfast/durations holdfast/internal/nodeinfo holdfast/internal/plural holdfast/internal/replicalimit`)
+		holdfast/config holdfast/durations holdfast/internal/nodeinfo holdfast/internal/plural holdfast/internal/recent holdfast/internal/replicalimit`)
 	forbidden := regexp.MustCompile(`^(time\.(Now|Since|Until|Sleep|After|Tick|New)|context\.With|nodeinfo\.(Query|ConfigGet))`)
 	files, _ := filepath.Glob("*.go")
 	for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {

@@ -162,6 +162,7 @@ func (m *Machine) checkReplicasAhead(p Probe) {
 	if len(ahead) == 0 {
 		l.Losses++
 		m.setBroken(l.Loss)
+		l.LastLoss = l.LastBreak
 	}
 }
 

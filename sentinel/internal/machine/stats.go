@@ -1,11 +1,13 @@
 package machine
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"time"
 
 	"holdfast/durations"
+	"holdfast/internal/recent"
 )
 
 // Abandoned counts failovers that Sentinels aborted (-failover-abort-* events).
@@ -56,6 +58,7 @@ type MasterStats struct {
 	Losses        uint64            // reboots that left an older or empty data set
 	Severed       uint64            // new masters whose data did not continue the previous master's
 	LostBytes     uint64            // lower bound of the bytes written by old masters that new ones lack
+	LastLoss      recent.Event      // the latest of Losses
 	Troubles      []Trouble         // current problems that need an operator's attention
 	Demotions     uint64            // old masters demoted by holdfast (failover.demote_old_master)
 	Undemoted     uint64            // demotion attempts that failed or were skipped as unsafe
@@ -116,7 +119,7 @@ func (m *Machine) stats(t Tally) MasterStats {
 		Detection:        m.detection(t),
 		Failovers:        slices.Clone(m.history),
 		Views:            m.counts.Views, Moves: m.counts.Moves, Moving: m.counts.MoveDurations, Interruptions: m.counts.Interruptions,
-		Reboots: m.lineage.Restarts, Losses: m.lineage.Losses, Doubts: m.counts.Doubts,
+		Reboots: m.lineage.Restarts, Losses: m.lineage.Losses, LastLoss: m.lineage.LastLoss, Doubts: m.counts.Doubts,
 		Demotions: m.counts.Demotions, Undemoted: m.counts.FailedDemotions,
 		Severed: m.lineage.Breaks, LostBytes: m.lineage.LostBytes, Troubles: m.troubles(),
 		Probes:      make(map[string]uint64),
@@ -194,8 +197,8 @@ func (m *Machine) troubles() (all []Trouble) {
 	case p.InfoRefused:
 		all = append(all, Trouble{"master-unchecked", m.addr, unchecked + m.addr + " refuses INFO; grant +info to holdfast's Redis user (redis.admin or redis.username)"})
 	}
-	if m.lineage.Broken != "" {
-		all = append(all, Trouble{"lineage-broken", m.addr, m.lineage.Broken})
+	if l := &m.lineage; l.Broken != "" && (l.Refused || recent.Includes(m.now, l.LastBreak.At)) {
+		all = append(all, Trouble{"lineage-broken", cmp.Or(l.LastBreak.Node, m.addr), l.Broken})
 	}
 	return all
 }

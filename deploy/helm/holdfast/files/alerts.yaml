@@ -138,7 +138,7 @@ groups:
           summary: "{{ $labels.instance }}: Some clients cannot be connected to the master"
       - alert: HoldfastDataLost
         expr: holdfast_trouble{id="data-lost"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master restarted with an empty, older or much smaller data set"
@@ -168,7 +168,7 @@ groups:
           summary: "{{ $labels.instance }}: After a crash, commands would time out before the failover ends"
       - alert: HoldfastLineageBroken
         expr: holdfast_trouble{id="lineage-broken"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master's data does not descend from the data that holdfast served last"
@@ -186,7 +186,7 @@ groups:
           summary: "{{ $labels.instance }}: A listener cannot bind its address"
       - alert: HoldfastLogDropped
         expr: holdfast_trouble{id="log-dropped"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: Log lines were dropped in the last 5 minutes"
@@ -330,7 +330,7 @@ groups:
           summary: "{{ $labels.instance }}: No replica is available for a listener with `role: replica`"
       - alert: HoldfastReplyUnexpected
         expr: holdfast_trouble{id="reply-unexpected"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: The master sent a reply that matches no command"
@@ -456,16 +456,16 @@ groups:
           summary: "{{ $labels.instance }}: A replica and its master run different major or minor versions, or different products"
       - alert: HoldfastVipAlarm
         expr: holdfast_trouble{id="vip-alarm"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A VRRP conflict was detected since startup"
+          summary: "{{ $labels.instance }}: A VRRP conflict was detected in the last 5 minutes"
       - alert: HoldfastVipFailure
         expr: holdfast_trouble{id="vip-failure"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: An operation on a virtual address has failed since startup"
+          summary: "{{ $labels.instance }}: An operation on a virtual address failed in the last 5 minutes"
       - alert: HoldfastVipFault
         expr: holdfast_trouble{id="vip-fault"} > 0
         for: 5m
@@ -474,10 +474,10 @@ groups:
           summary: "{{ $labels.instance }}: This machine cannot bring up its virtual addresses"
       - alert: HoldfastVipRejected
         expr: holdfast_trouble{id="vip-rejected"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: VRRP advertisements were rejected since startup, so two machines may use the same address"
+          summary: "{{ $labels.instance }}: VRRP advertisements were rejected in the last 5 minutes, so two machines may use the same address"
       - alert: HoldfastVipUnfit
         expr: holdfast_trouble{id="vip-unfit"} > 0
         for: 5m
