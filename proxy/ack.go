@@ -51,6 +51,8 @@ type ackTracker struct {
 	lastRequestAt instant        // when the last request was started
 	lastReplyAt   instant        // when the master last replied to a request, even with an error
 
+	confirmedOffset int64 // the writes that the last request has confirmed end at or before it
+
 	view     *sentinel.View // the most recent serving View, if there has been one
 	replicas replicaSupply
 	rights   ackRights
@@ -139,6 +141,7 @@ func (l *loop) onAckResult(acks *ackTracker, result *ackResult, err error) {
 	default:
 		c := set.Confirm(result.replicas, acks.listener.cfg.Acknowledge, result.target)
 		confirmedSeq, acks.waitFor = acks.RecordResult(result.target, c.Offset), c.WaitFor
+		acks.confirmedOffset = min(c.Offset, result.target)
 		if confirmedSeq < acks.requestSeq { // otherwise WAIT could keep returning at once, with replicas that do not count
 			acks.waitFor = max(c.WaitFor, result.acked+1)
 		}

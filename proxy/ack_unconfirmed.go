@@ -29,6 +29,7 @@ type unconfirmedWrite struct {
 	repliedAt   instant
 	effect      command.WriteResult // ResultEmpty for a read
 	command     command.ID
+	numWrites   uint32 // that the reply acknowledges
 }
 
 // unconfirmedWriteSize is the size of one write's bookkeeping. It counts toward the client's
@@ -55,7 +56,7 @@ func (q *unconfirmedReplies) extend(p []byte) {
 // replicas and acknowledge_without is "continue", it sends the reply immediately. An empty reply is
 // a placeholder for a streamed one.
 func (l *loop) bufferUnconfirmed(s *session, reply []byte) {
-	l.withhold(s, reply, s.upstream.view, s.out.replyEffect)
+	l.withhold(s, reply, s.upstream.view, s.out.replyEffect, s.upstream.replyWrites)
 }
 
 // bufferUnconfirmedRead is bufferUnconfirmed for one complete reply from a replica, on a listener
@@ -63,12 +64,16 @@ func (l *loop) bufferUnconfirmed(s *session, reply []byte) {
 // have read it while the most recent serving View's master was master.
 func (l *loop) bufferUnconfirmedRead(s *session, reply []byte) {
 	s.out.replyTo = command.Other // a batch does not record the names of its commands
-	l.withhold(s, reply, s.ackTracker().view, command.ResultEmpty)
+	l.withhold(s, reply, s.ackTracker().view, command.ResultEmpty, 0)
 }
 
-func (l *loop) withhold(s *session, reply []byte, v *sentinel.View, effect command.WriteResult) {
+func (l *loop) withhold(s *session, reply []byte, v *sentinel.View, effect command.WriteResult, numWrites int) {
 	acks := s.ackTracker()
+	if effect == command.ResultEmpty {
+		numWrites = 0
+	}
 	if acks.waivesConfirmation(v, l.now) {
+		l.countWrites(s.backend, numWrites)
 		s.countUnconfirmed(effect)
 		l.send(s, reply)
 		return
@@ -80,7 +85,7 @@ func (l *loop) withhold(s *session, reply []byte, v *sentinel.View, effect comma
 	acks.hasBarrier = false
 	q := s.out.unconfirmed
 	q.buf = append(q.buf, reply...)
-	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: v, requestSeq: acks.requestSeq + 1, repliedAt: l.now, effect: effect, command: s.out.replyTo})
+	q.writes = append(q.writes, unconfirmedWrite{replyLen: len(reply), view: v, requestSeq: acks.requestSeq + 1, repliedAt: l.now, effect: effect, command: s.out.replyTo, numWrites: uint32(numWrites)})
 	l.outputBytes += len(reply) + unconfirmedWriteSize
 }
 
@@ -97,7 +102,7 @@ func (l *loop) releaseConfirmed(acks *ackTracker, confirmed func(*unconfirmedWri
 func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrite) bool) (allReleased bool) {
 	q := s.out.unconfirmed
 	var out []byte
-	remaining, truncated, failed := *q, false, false
+	remaining, truncated, failed, numConfirmed := *q, false, false, 0
 	for ; len(remaining.writes) > 0; remaining.writes = remaining.writes[1:] {
 		w := &remaining.writes[0]
 		reply := remaining.buf[:w.replyLen]
@@ -119,9 +124,17 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 			if truncated = errReply != nil && w.replyLen == 0; truncated { // a streamed reply cannot be replaced: its end is unknown
 				break
 			}
+			if errReply == nil {
+				l.countWrites(s.backend, int(w.numWrites))
+			}
+		} else {
+			numConfirmed += int(w.numWrites)
 		}
 		out = append(l.buffers.appendTo(out, reply), remaining.buf[w.replyLen:][:w.trailingLen]...)
 		remaining.buf = remaining.buf[w.replyLen+w.trailingLen:]
+	}
+	if numConfirmed > 0 {
+		s.backend.writes.AddConfirmed(numConfirmed, s.ackTracker().confirmedOffset, l.now.Sub(clockOffset))
 	}
 	l.outputBytes -= q.size() - remaining.size()
 	l.writeOrBuffer(s, out)

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"holdfast/config"
+	"holdfast/internal/loss"
 	"holdfast/sentinel"
 )
 
@@ -27,6 +28,9 @@ type backend struct {
 	commands         commandCounters    // statistics by command name
 	latency          latencyStats       // command latencies
 	publishedLatency atomic.Pointer[latencyStats]
+
+	writes     *loss.Counter
+	writesView *sentinel.View // identifies the master whose writes are counted; nil before the first
 
 	refusedLogins map[config.Login]loginRefusal // of listeners, under this View
 	doubtSeq      uint64                        // Seq of the last superseded View in the state Doubt

@@ -108,6 +108,8 @@ func newLoop(p *Proxy) (*loop, error) {
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
 			usersWithoutTable: map[string]bool{}, pinWritesUsers: map[string]bool{}, lastEntryDenied: map[string]instant{}, priority: &priorityReconnect{}}
 		backend.silence.anyAskedAt = &m.askedAt
+		backend.writes = m.ledger.NewCounter(clockStart)
+		backend.cutWrites(backend.view)
 		backend.recordMaster(backend.view, 0)
 		backend.applyViewToReplicas()
 		backend.offsetQuery = offsetQuery{backend: backend, control: controlConn{owner: &backend.offsetQuery}, requested: true}

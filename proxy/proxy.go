@@ -12,6 +12,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/borrowed"
+	"holdfast/internal/loss"
 	"holdfast/internal/rights"
 	"holdfast/loglimit"
 	"holdfast/node"
@@ -101,6 +102,7 @@ type master struct {
 	server      connect.Server
 	restarts    *connect.RestartCheck // nil unless role is master
 	borrowed    *borrowed.Access      // see lendLogin
+	ledger      *loss.Ledger          // gets no verdicts unless role is master
 	cursors     cursorTable
 	keys        *replication.KeyTable         // nil unless a listener needs it for reads from replicas
 	offsetLogin config.Login                  // the ownLogin of that listener
@@ -170,7 +172,8 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		if m == nil {
 			m = &master{name: tracker.Name(), index: len(p.masters), tracker: tracker, role: role, ownLogin: cfg.Masters()[lc.Master], replicaReads: map[string]*replicaReadCounters{}}
 			m.borrowed, m.scriptLogin = group.Tracker(lc.Master).Borrowed(), rights.SharedLogin(cfg, lc.Master)
-			if role == config.RoleMaster {
+			if m.ledger = new(loss.Ledger); role == config.RoleMaster {
+				m.ledger = group.Tracker(lc.Master).Ledger()
 				m.restarts = connect.NewRestartCheck(p.nodes, m.ownLogin, p.nodeTimeout, tracker, &m.server, m.borrowed)
 			}
 			m.unansweredSince = group.Tracker(lc.Master).UnansweredSince

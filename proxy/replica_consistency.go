@@ -64,8 +64,12 @@ func (p *Proxy) BeginOverlap() (end func()) {
 	p.overlapBeganAt.Store(int64(readClock()))
 	p.overlaps.Add(1)
 	p.loops[0].signal() // see updateClock
+	for _, m := range p.masters {
+		m.ledger.ChangeOverlaps(1)
+	}
 	return func() {
 		for _, m := range p.masters {
+			m.ledger.ChangeOverlaps(-1)
 			if m.keys != nil {
 				m.keys.RecordUnknownWrite()
 			}

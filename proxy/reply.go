@@ -50,6 +50,7 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	}
 	p, typ := s.pending, u.scanner.Type()
 	if u.hasUnknownState() {
+		u.backend.writes.AddUnparsed()
 		return true
 	}
 	if p == nil || !p.CurrentFullySent() {
@@ -61,6 +62,7 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	}
 	l.recordReply(s, frame)
 	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // must be decided before an EXEC clears the transaction state
+	l.countWritesOfReply(u, e, frame)
 	if e.MayHaveRun && s.out.replyEffect == command.ResultEmpty {
 		s.out.replyEffect = command.ResultTaken // no error may say that it changed nothing
 	}

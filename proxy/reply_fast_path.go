@@ -15,24 +15,24 @@ func (u *upstream) canUseFastPath(s *session) bool {
 }
 
 // popPlain completes the current command if its reply can take the fast path.
-func (l *loop) popPlain(s *session, reply []byte) bool {
+func (l *loop) popPlain(s *session, in *replyBuffer, reply []byte) bool {
 	if s.backend.master.users != nil && !s.pending.Empty() {
 		l.recordReply(s, reply)
 	}
-	return s.pending.PopPlain()
+	return s.pending.PopPlain(&in.numWrites)
 }
 
 // completeRun is a shortcut for up to limit further replies of a pipeline that is on the fast path. It
 // returns how many it has completed.
 func (l *loop) completeRun(s *session, in *replyBuffer, limit int) (count int) {
 	if s.backend.master.users == nil { // no reply has to be recorded
-		count, size := s.pending.PopPlainRun(in.data[in.end:], limit)
+		count, size := s.pending.PopPlainRun(in.data[in.end:], limit, &in.numWrites)
 		in.end += size
 		return count
 	}
 	for count < limit {
 		n := resp.WholeReply(in.data[in.end:])
-		if n == 0 || !l.popPlain(s, in.data[in.end:in.end+n]) {
+		if n == 0 || !l.popPlain(s, in, in.data[in.end:in.end+n]) {
 			break
 		}
 		in.end, count = in.end+n, count+1

@@ -102,9 +102,9 @@ func (l *loop) acceptFastPath(s *session, buf []byte) (size int) {
 		if r == nil || defersWrites && mayWrite(r) || (r.Worded || s.listener.guardsWrites) && l.admit(s, s.listener.needsOf(r)) != admitNow {
 			break
 		}
-		p, run := l.ensurePending(s), 0 // commands with the same name
+		p, run, stores := l.ensurePending(s), 0, mayStore(r) // run counts commands with the same name
 		for first := name; string(name) == string(first) && p.Len() < limit; n, name = resp.WholeRequest(buf[size:]) {
-			p.PushPlain(n, r.ID)
+			p.PushPlain(n, r.ID, stores)
 			size, run = size+n, run+1
 		}
 		s.backend.commands.of(r.ID).calls += uint64(run)
@@ -300,6 +300,9 @@ func (l *loop) handleCommand(s *session, frame []byte) bool {
 		l.enqueue(s, k, frame)
 		s.pending.Last().Inspect = r.UsesCursor || r.ReportsRole
 		s.pending.Last().Observe = s.backend.master.needsObserving(&r, frame)
+		if !mayStore(&r) {
+			s.pending.Last().SetStoresNothing()
+		}
 		l.refreshServerInfo(s)
 	case !l.handleSpecial(s, k, frame):
 		return false

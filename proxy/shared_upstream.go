@@ -235,7 +235,7 @@ func (l *loop) handleSharedReply(u *upstream, in *replyBuffer) bool {
 	isExec := sh.replyOrder.pop()
 	mayBeOrderCheck := sh.orderCheckOwner != nil && typ != '$' && typ != '+' && typ != ':'
 	switch {
-	case in.fastPath && typ != '-' && !mayBeOrderCheck && l.popPlain(s, in.reply()):
+	case in.fastPath && typ != '-' && !mayBeOrderCheck && l.popPlain(s, in, in.reply()):
 		more := l.completeRun(s, in, sh.replyOrder.numNext(s))
 		sh.replyOrder.popPlain(more)
 		in.numFast += 1 + more

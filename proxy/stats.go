@@ -9,6 +9,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/durations"
+	"holdfast/internal/loss"
 	"holdfast/proxy/command"
 )
 
@@ -220,6 +221,9 @@ type MasterStats struct {
 	UnexpectedFrom string `json:"-"` // the node that sent the latest of the Unexpected replies
 
 	Commands []CommandStats `json:"by_command"` // statistics by command name, most frequent first
+
+	Verdicts      []loss.Verdict `json:"-"` // on lost writes, oldest first
+	VerdictTotals loss.Totals    `json:"-"`
 	Counters
 }
 
@@ -284,6 +288,8 @@ func (p *Proxy) Stats() Stats {
 		if node := m.unexpectedFrom.Load(); node != nil {
 			ms.UnexpectedFrom = *node
 		}
+		ledger := m.ledger.State()
+		ms.Verdicts, ms.VerdictTotals = ledger.Verdicts, ledger.Totals
 		ms.Reads, ms.Commands = m.replicaReadStats(), p.commandStats(m)
 		for _, lis := range p.listeners {
 			if lis.master == m {

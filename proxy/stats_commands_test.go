@@ -195,7 +195,7 @@ func TestReloadSplitsCountsByName(t *testing.T) {
 func BenchmarkCommandStats(b *testing.B) {
 	s := &session{backend: &backend{}, pending: &inflight.Queue{}, stopwatch: stopwatch{timedSeq: 1}}
 	id := (*command.Table)(nil).ID([]byte("get"))
-	s.pending.PushPlain(0, id)
+	s.pending.PushPlain(0, id, true)
 	b.ReportAllocs()
 	for b.Loop() {
 		s.backend.commands.of(id).calls++

@@ -59,6 +59,7 @@ func (p *Proxy) watchViews(ctx context.Context, m *master) {
 			l.post(func(l *loop) { l.onView(m.index, v, priority) })
 		}
 		if v.Serving() {
+			p.completeVerdicts(m, v)
 			if report != nil && p.waitUntilResumed(ctx, m, v) {
 				report.To, report.Unserved = v.Master, v.Since.Sub(report.At).Seconds()
 				m.recordFailover(p.log, report, baseline, p.counters(m))

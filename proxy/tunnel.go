@@ -17,6 +17,7 @@ func (l *loop) replyTunnel(u *upstream, b []byte) {
 		l.closeAfterFlush(u.session, closeTunnelLost)
 	} else {
 		u.backend.recordUnknownWrite()
+		u.backend.writes.AddUnparsed()
 		l.send(u.session, b)
 	}
 }

@@ -31,6 +31,7 @@ type upstream struct {
 	scanner     resp.Reply // finds the end of the current reply
 	in          []byte     // the scanned start of a reply, buffered until the rest arrives
 	replacement []byte     // sent to the client in place of the current reply
+	replyWrites int        // how many writes the current reply acknowledges, if it must wait for replicas
 	streamMode  streamMode // how the rest of the current reply is handled
 
 	abandonedReplies int // the next replies are for commands that have expired; see keepSubscription

@@ -117,6 +117,7 @@ type replyBuffer struct {
 	data               []byte
 	unsent, start, end int
 	fastPath           bool // the result of canUseFastPath for the owner of the earlier replies
+	numWrites          int  // writes whose replies took the fast path
 
 	// On a shared upstream:
 	to      *session // the owner of the earlier replies
@@ -140,6 +141,7 @@ func (in *replyBuffer) take() (p []byte) {
 // handleReplies handles the replies in data, of which data[:scanned] has already been scanned.
 func (l *loop) handleReplies(u *upstream, data []byte, scanned int) {
 	in := replyBuffer{data: data, end: scanned}
+	defer func() { l.countWrites(u.backend, in.numWrites) }()
 	for in.end < len(data) && u.state != upstreamDead {
 		n, done, err := u.scanner.Scan(data[in.end:])
 		in.end += n
@@ -207,7 +209,7 @@ func (l *loop) sendEarlier(u *upstream, in *replyBuffer) {
 // the fast path.
 func (l *loop) handleExclusiveReply(u *upstream, in *replyBuffer) bool {
 	s := u.session
-	if typ := u.scanner.Type(); in.fastPath && typ != '-' && typ != '>' && l.popPlain(s, in.reply()) {
+	if typ := u.scanner.Type(); in.fastPath && typ != '-' && typ != '>' && l.popPlain(s, in, in.reply()) {
 		s.wait.retry.failures = 0
 		u.backend.countAnswered(s, 1+l.completeRun(s, in, maxInFlight))
 		return true
@@ -265,6 +267,7 @@ func (l *loop) streamSessionReply(u *upstream, partial []byte) {
 		if u.streamMode == streamReply {
 			l.recordReply(s, partial)
 			if s.replyNeedsAck(partial, true) {
+				u.replyWrites = s.writesOfReply(s.pending.Current(), partial)
 				l.bufferUnconfirmed(s, nil)
 			}
 			if s.pending.Current().Inspect {

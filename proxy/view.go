@@ -49,6 +49,7 @@ func (l *loop) onView(masterIndex int, v *sentinel.View, priority *priorityRecon
 	l.subscribingDone(priority)
 	l.priorityReconnectDone(priority, backend.master)
 	l.applyViewToSessions(backend, old, v, false)
+	backend.cutWrites(v)
 }
 
 // recordMaster records a change of the serving master.

@@ -180,6 +180,7 @@ func (g *Group) Run(ctx context.Context) {
 	defer running.Wait()
 	for _, t := range g.trackers {
 		running.Go(func() { t.run(ctx) })
+		running.Go(func() { t.sampleFencedMasters(ctx) })
 	}
 	for _, r := range g.requesters {
 		running.Go(func() { r.run(ctx) })

@@ -34,7 +34,9 @@ func (p prober) queryAfterRestart(ctx context.Context, master string, replicas [
 
 // probeAndCompare probes a node, and also its replicas if it is a master that has restarted.
 func (t *Tracker) probeAndCompare(ctx context.Context, addr string, baseline machine.RestartBaseline) machine.Probe {
+	writes := t.ledger.Mark()
 	p := t.probe(ctx, addr)
+	p.Writes = writes
 	t.recordGreeting(p)
 	if p.Status == machine.StatusMaster && baseline.NeedsReplicas(p) {
 		queries := t.prober

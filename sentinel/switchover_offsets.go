@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast/internal/loss"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/plural"
 	"holdfast/node"
@@ -44,10 +45,13 @@ func (s *switchover) catchUp(ctx context.Context) (int64, error) {
 		return 0, err
 	}
 	defer master.Close()
+	writes := s.t.ledger.Mark()
 	target, err := s.queryMaster(master)
 	if err != nil {
 		return 0, err
 	}
+	target.RunID = s.master.RunID // connectOldMaster has checked it
+	s.t.ledger.Record(loss.Sample{Mark: writes, Info: target})
 	deadline := time.Now().Add(s.syncTimeout())
 	awaitConfirmations := func() {}
 	if s.pause.holds() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/internal/loss"
 	"holdfast/loglimit"
 	"holdfast/sentinel/internal/machine"
 )
@@ -27,6 +28,7 @@ type Tracker struct {
 	probeNode func(ctx context.Context, addr string) machine.Probe
 
 	reconfigurations reconfigurations
+	ledger           loss.Ledger
 
 	hasPendingEvents func() bool   // reports whether a Sentinel has sent data that run has not processed
 	sentinelTLSError func() string // see Group.sentinelTLSError; may be nil
@@ -205,6 +207,7 @@ func (t *Tracker) run(ctx context.Context) {
 
 // publish makes a snapshot, and its View if that is new, visible to other goroutines.
 func (t *Tracker) publish(s *machine.Snapshot) {
+	t.updateLedger(s)
 	t.snapshot.Store(s) // first, so that the stats include the new View by the time it is published
 	if s.View.Serving() {
 		t.servingSnapshot.Store(&s.MasterStats)

@@ -17,7 +17,7 @@ type Entry struct {
 
 	Inspect    bool               // the reply may contain a cursor or a role; not handed over
 	Observe    bool               // a successful reply shows something new about the node; not handed over
-	WriteClass command.WriteClass // set if the bytes are not retained; not handed over
+	WriteClass command.WriteClass // set if the bytes are not retained, and by SetStoresNothing; not handed over
 	MayHaveRun bool               // it writes, and is sent again although a node may have executed it; see AssumeReissued
 	ID         command.ID         // for statistics; not handed over
 
@@ -41,6 +41,13 @@ const (
 
 // Has reports whether the flag is set.
 func (e *Entry) Has(flag Flags) bool { return e.Flags&flag != 0 }
+
+// storesNothing is a WriteClass of its own, because an Entry has no room for another field.
+const storesNothing command.WriteClass = 0xff
+
+// SetStoresNothing records that the command cannot change the data set. Without it, it may.
+func (e *Entry) SetStoresNothing()   { e.WriteClass = storesNothing }
+func (e *Entry) StoresNothing() bool { return e.WriteClass == storesNothing }
 
 // IsInternal reports whether holdfast sent the command for itself.
 func (e *Entry) IsInternal() bool { return e.Kind == command.Internal || e.Kind == command.VerifyRole }

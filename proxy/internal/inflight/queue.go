@@ -149,9 +149,11 @@ func (q *Queue) Reset() { *q = Queue{log: q.log[:0], entries: q.entries[:0]} }
 
 // PushPlain and AppendBytes together do what Push does, for a run of plain commands: first each
 // entry, then all their bytes at once.
-func (q *Queue) PushPlain(size int, id command.ID) {
+func (q *Queue) PushPlain(size int, id command.ID, mayStore bool) {
 	e := q.appendEntry()
-	e.size, e.ID = uint32(size), id
+	if e.size, e.ID = uint32(size), id; !mayStore {
+		e.SetStoresNothing()
+	}
 }
 
 // appendEntry appends a zero Entry.
@@ -273,10 +275,14 @@ func (q *Queue) NumClientCommands() (n int) {
 }
 
 // PopPlain is Pop for the usual case: the first command is plain and fully sent, its reply needs no
-// inspection, and no synthetic reply follows. Otherwise it returns false and does nothing.
-func (q *Queue) PopPlain() bool {
+// inspection, and no synthetic reply follows. Otherwise it returns false and does nothing. It adds a
+// command that may store data to writes.
+func (q *Queue) PopPlain(writes *int) bool {
 	plain := q.isPlain(q.head, q.headOff)
 	if plain {
+		if !q.entries[q.head].StoresNothing() {
+			*writes++
+		}
 		q.Pop()
 	}
 	return plain
@@ -284,14 +290,17 @@ func (q *Queue) PopPlain() bool {
 
 // PopPlainRun is PopPlain for each of the replies at the start of data that resp.WholeReply finds, up to
 // limit. It returns their number and size.
-func (q *Queue) PopPlainRun(data []byte, limit int) (count, size int) {
+func (q *Queue) PopPlainRun(data []byte, limit int, writes *int) (count, size int) {
 	off := q.headOff
 	for ; count < limit && q.isPlain(q.head+count, off); count++ {
 		n := resp.WholeReply(data[size:])
 		if n == 0 {
 			break
 		}
-		size, off = size+n, off+int(q.entries[q.head+count].size)
+		e := &q.entries[q.head+count]
+		if size, off = size+n, off+int(e.size); !e.StoresNothing() {
+			*writes++
+		}
 	}
 	if count > 0 {
 		q.popUntil(q.head+count, off)

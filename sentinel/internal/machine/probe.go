@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/internal/loss"
 	"holdfast/internal/nodeinfo"
 	"holdfast/internal/replicalimit"
 )
@@ -54,6 +55,7 @@ type Probe struct {
 	MinReplicas int   // min-replicas-to-write; 0 unless the probe has asked for it
 
 	Restart RestartInfo // set if the master has restarted
+	Writes  loss.Mark   // from before a probe of the master started
 }
 
 // SetInfo fills in p from a node's replies. role comes from HELLO, which every user may run, and
