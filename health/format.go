@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"holdfast/internal/plural"
+	"holdfast/internal/units"
 )
 
 // formatSeconds formats a duration given in seconds: 0.15ms, 78ms, 1.1s, 3m12s, 4h5m, 12d4h.
@@ -51,18 +52,7 @@ func formatElapsed(now, since time.Time) string {
 	return formatSeconds(max(now.Sub(since).Seconds(), 0))
 }
 
-// formatCount formats n with spaces as thousands separators: 12 345 678.
-func formatCount(n uint64) string {
-	digits := strconv.FormatUint(n, 10)
-	var b strings.Builder
-	for i := range len(digits) {
-		if i > 0 && (len(digits)-i)%3 == 0 {
-			b.WriteByte(' ')
-		}
-		b.WriteByte(digits[i])
-	}
-	return b.String()
-}
+func formatCount(n uint64) string { return units.Count(n) }
 
 // formatClients formats a number of clients: "1 client", "2 clients".
 func formatClients(n int) string { return formatCountOf(n, "client") }
@@ -83,17 +73,7 @@ func formatListener(address string) string {
 	return address
 }
 
-// formatBytes formats an amount of data: 512 B, 1.5 KiB, 3.2 GiB.
-func formatBytes(n uint64) string {
-	if n < 1<<10 {
-		return strconv.FormatUint(n, 10) + " B"
-	}
-	value, unit := float64(n), -1
-	for value >= 1<<10 {
-		value, unit = value/(1<<10), unit+1
-	}
-	return strconv.FormatFloat(value, 'f', 1, 64) + " " + "KMGTPE"[unit:unit+1] + "iB"
-}
+func formatBytes(n uint64) string { return units.Bytes(n) }
 
 // orDash returns s, or "-" if s is empty.
 func orDash(s string) string {

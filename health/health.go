@@ -28,6 +28,7 @@ import (
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/handover"
+	"holdfast/internal/clientload"
 	"holdfast/internal/recent"
 	"holdfast/loglimit"
 	"holdfast/proxy"
@@ -66,6 +67,8 @@ type Sources struct {
 	LostLines func() uint64
 	Clients   func() []proxy.ClientStats
 	Slow      func() []proxy.SlowCommand
+	// Load returns the load that clients have caused since its last call. It may be nil.
+	Load func(context.Context) *clientload.Table
 	// Kill closes the client with the given ID and reports whether it existed.
 	Kill func(id uint64) bool
 	// Switchover runs a planned failover. It returns when the failover has finished and all
@@ -136,6 +139,7 @@ type Server struct {
 	troubleHistory doctor.History
 	recentCounts   recent.Counters
 	statsHistory   history
+	recentLoad     recentLoad
 	services       services
 
 	listener atomic.Pointer[net.TCPListener] // inherited or newly bound; nil if there is none
@@ -156,6 +160,7 @@ func New(address string, build Build, sources Sources, log zerolog.Logger) *Serv
 	mux.Handle("GET /{$}", throttledHandler(s.page))
 	mux.Handle("GET /live", s.liveHandler())
 	mux.Handle("GET /clients", jsonHandler(func() any { return s.sources.Clients() }))
+	mux.Handle("GET /top", s.topHandler())
 	mux.Handle("GET /slowlog", jsonHandler(func() any { return s.sources.Slow() }))
 	mux.HandleFunc("POST /kill", controlHandler(s.handleKill))
 	mux.HandleFunc("POST /switchover", controlHandler(s.handleSwitchover))
@@ -184,6 +189,7 @@ func (s *Server) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { s.statsHistory.run(ctx, s.sources.Proxy) })
+	wg.Go(func() { s.recentLoad.run(ctx, s.sources.Load) })
 	var logLimit loglimit.Limit
 	for first := true; ; first = false {
 		err := s.listenAndServe(ctx)

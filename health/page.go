@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast/internal/clientload"
 	"holdfast/legible"
 	"holdfast/proxy"
 )
@@ -39,11 +40,12 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 type pageData struct {
 	*Status
 	Plots  []Plot
+	Load   clientload.Report
 	Script template.JS
 }
 
 func (s *Server) pageData() pageData {
-	return pageData{Status: s.status(), Plots: s.statsHistory.plots(), Script: liveScript}
+	return pageData{Status: s.status(), Plots: s.statsHistory.plots(), Load: s.recentLoad.report(), Script: liveScript}
 }
 
 // page renders the HTML status page, which shows whether holdfast is healthy and, if not, why. It

@@ -11,6 +11,7 @@ import (
 
 // backend is one loop's state for one master.
 type backend struct {
+	loop             *loop
 	master           *master
 	view             *sentinel.View
 	caughtUpAt       instant         // when the tracker had last processed all Sentinel events; see freshView

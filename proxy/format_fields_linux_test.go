@@ -66,7 +66,7 @@ func droppedFields(s *session) []any {
 		// The receiver scans the input again.
 		&s.in.scanned, &s.in.scanner, &s.in.watchDeferred, &s.in.deferredIn, &s.editExtras().deferralEndedAt, &s.wait.needs, &s.editExtras().replicaWaitEndedAt, &s.in.command,
 		// Event loop bookkeeping.
-		&s.in.retainedBytes, &s.in.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.traffic,
+		&s.in.retainedBytes, &s.in.socketDrained, &s.in.mayHaveMore, &s.wait.woken, &s.meter,
 		&s.wait.reason, &s.wait.timed, &s.wait.until, &s.wait.retry.until, &s.wait.dialSeq, &s.wait.pool, &s.wait.heldBytes,
 		&s.membership.lane, &s.membership.index, &s.membership.writerSeq, &s.membership.queued,
 		// The receiver notices a deep pipeline again.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"maps"
+	"net/netip"
 	"os"
 	"sync"
 	"syscall"
@@ -39,10 +40,18 @@ func (s *session) endpoints() snapshot.Endpoints {
 	if s.extras().relayedBy != nil {
 		return *s.extras().relayedBy
 	}
-	if s.extras().proxiedPeer != nil {
-		return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: *s.extras().proxiedPeer}
+	return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: s.peer()}
+}
+
+// peer returns the client's address. It is invalid once the client has reset the connection.
+func (s *session) peer() netip.AddrPort {
+	switch extra := s.extras(); {
+	case extra.relayedBy != nil:
+		return extra.relayedBy.Peer
+	case extra.proxiedPeer != nil:
+		return *extra.proxiedPeer
 	}
-	return snapshot.Endpoints{Process: os.Getpid(), Local: sys.LocalAddress(s.fd), Peer: sys.PeerAddress(s.fd)}
+	return sys.PeerAddress(s.fd)
 }
 
 // relayedClientCounts counts the clients whose TLS another process handles, by that process.

@@ -236,7 +236,7 @@ func checkListener(snap *snapshot.Session, lis *listener) error {
 // previous listener.
 func (l *loop) sessionFromSnapshot(snap *snapshot.Session, fd int, lis *listener) *session {
 	s := &session{
-		listener: lis, id: snap.ID, fd: fd, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], state: snap.State,
+		listener: lis, id: snap.ID, fd: fd, backend: l.backends[lis.master.index], state: snap.State,
 		in:        clientInput{buf: snap.In, stalled: snap.Stalled, lastBlockingSeq: snap.LastBlockingSeq, mayHaveMore: true},
 		out:       clientOutput{buf: snap.Out, replyMode: replyMode(snap.ReplyMode), failoverNotified: snap.FailoverNotified, notificationPending: snap.FailoverNotified},
 		pin:       pinState{permanent: snap.PinPermanent, unknownState: snap.UnknownState, remaining: snap.PinRemaining, remainingReason: snap.PinRemainingReason},

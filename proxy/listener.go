@@ -159,11 +159,11 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *sys.Listener)
 	defer stop()
 	delay := time.Duration(0)
 	for {
-		fd, err := ln.Accept()
+		fd, host, err := ln.Accept()
 		switch errno, isErrno := err.(syscall.Errno); {
 		case err == nil:
 			delay = 0
-			lis.admit(handshakeCtx, fd)
+			lis.admit(handshakeCtx, fd, host)
 		case !isErrno:
 			return err
 		case errno == syscall.ECONNABORTED || errno == syscall.EINTR:
@@ -181,7 +181,7 @@ func (lis *listener) accept(ctx, handshakeCtx context.Context, ln *sys.Listener)
 
 // admit starts serving a new client, or closes it. At a limit, the client gets Redis' maxclients
 // error, except with TLS, where it could not read it before the handshake.
-func (lis *listener) admit(ctx context.Context, fd int) {
+func (lis *listener) admit(ctx context.Context, fd int, host netip.Addr) {
 	p := lis.proxy
 	p.accepted.Add(1)
 	expectHeader, ok := lis.checkPeer(fd) // first, so that a denied client cannot evict another
@@ -201,7 +201,7 @@ func (lis *listener) admit(ctx context.Context, fd int) {
 		return
 	}
 	if !expectHeader && lis.tls == nil && lis.endpoint == nil {
-		lis.assignToLoop(acceptedConn{fd: fd})
+		lis.assignToLoop(acceptedConn{fd: fd, host: host})
 		return
 	}
 	lis.setups.Go(func() { lis.setUp(ctx, fd, expectHeader, false) })
@@ -250,6 +250,7 @@ func (lis *listener) waitForFD(b fdBudget) bool {
 // acceptedConn is a client that no loop owns yet.
 type acceptedConn struct {
 	fd          int
+	host        netip.Addr      // the client's; the socket no longer tells it after a reset
 	id          uint64          // set by assignToLoop
 	tls         *tlsio.Conn     // nil without TLS
 	earlyData   []byte          // input already read during the TLS handshake

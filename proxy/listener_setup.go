@@ -43,6 +43,7 @@ func (lis *listener) setUpConn(ctx context.Context, nc net.Conn, peer netip.Addr
 		}
 		conn.proxiedPeer = &peer
 	}
+	conn.host = peer.Addr()
 	var err error
 	if lis.tls != nil {
 		var encrypted *tls.Conn

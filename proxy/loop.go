@@ -76,6 +76,7 @@ type loop struct {
 
 	usage   memoryUsage
 	traffic []*trafficCounters // by listener index
+	meters  meters
 
 	failingFast []bool // by listener index
 
@@ -107,6 +108,7 @@ func newLoop(p *Proxy) (*loop, error) {
 		ctx, cancel := context.WithCancel(context.Background())
 		backend := &backend{master: m, view: m.tracker.View(), ctx: ctx, cancel: cancel, sharedPools: map[poolKey]*sharedPool{}, replicaPools: map[replicaPoolKey]*replicaPool{}, revokedLogins: map[poolKey]*revokedLogin{},
 			usersWithoutTable: map[string]bool{}, pinWritesUsers: map[string]bool{}, lastEntryDenied: map[string]instant{}, priority: &priorityReconnect{}}
+		backend.loop = l
 		backend.silence.anyAskedAt = &m.askedAt
 		backend.writes = m.ledger.NewCounter(clockStart)
 		backend.cutWrites(backend.view)

@@ -41,8 +41,8 @@ type session struct {
 	stats      sessionStats  // statistics for the status page
 	stopwatch  stopwatch     // measures the latency of one command
 
-	traffic *trafficCounters // the counters of its listener
-	extra   *extraState      // nil until needed; see extras
+	meter *meter      // nil while it is idle; see ensureMeter
+	extra *extraState // nil until needed; see extras
 }
 
 // sendState records when and where a client's commands were last written.
@@ -188,7 +188,7 @@ func (l *loop) setPhase(s *session, p phase) {
 
 // openSession creates the session for a newly accepted client.
 func (l *loop) openSession(conn acceptedConn, lis *listener) {
-	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], traffic: l.traffic[lis.index], stats: sessionStats{connectedAt: time.Now().UnixNano()}}
+	s := &session{listener: lis, id: conn.id, fd: conn.fd, tls: conn.tls, in: clientInput{buf: conn.earlyData}, backend: l.backends[lis.master.index], stats: sessionStats{connectedAt: time.Now().UnixNano()}}
 	if conn.proxiedPeer != nil {
 		s.editExtras().proxiedPeer = conn.proxiedPeer
 	}
@@ -205,7 +205,7 @@ func (l *loop) openSession(conn acceptedConn, lis *listener) {
 		return
 	}
 	l.numSessions++
-	s.traffic.Connections++
+	s.countConnection(conn.host)
 	lis.clients.Add(1)
 	if l.draining {
 		l.closeSession(s, closeDrained)
@@ -252,6 +252,7 @@ func (l *loop) unregisterSession(s *session) {
 	l.dropBacklog(s)
 	l.abandonBatch(s)
 	l.setPhase(s, phaseClosed)
+	l.meters.onClose(s)
 	l.releasePending(s)
 	l.outputBytes -= s.out.size()
 	l.retainedBytes, s.in.retainedBytes = l.retainedBytes-s.in.retainedBytes, 0

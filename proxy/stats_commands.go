@@ -72,7 +72,10 @@ func (c *commandCounters) publish() {
 }
 
 // countError counts a command of s whose reply is an error.
-func (s *session) countError(id command.ID) { s.backend.commands.of(id).errors++ }
+func (s *session) countError(id command.ID) {
+	s.backend.commands.of(id).errors++
+	s.ensureMeter().Errors++
+}
 
 // countIfError is countError if reply is an error.
 func (s *session) countIfError(id command.ID, reply string) {

@@ -58,7 +58,7 @@ func (env *scriptedEnv) wantNoPasswordShown(replies ...string) {
 	env.t.Helper()
 	ctx := env.t.Context()
 	shown := map[string]string{"a reply": strings.Join(replies, "\n")}
-	for _, path := range []string{"/", "/status", "/readyz", "/metrics", "/clients", "/slowlog"} {
+	for _, path := range []string{"/", "/status", "/readyz", "/metrics", "/clients", "/slowlog", "/top"} {
 		var err error
 		if _, shown[path], err = env.Get(ctx, path); err != nil {
 			env.t.Fatal(err)

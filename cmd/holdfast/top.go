@@ -2,28 +2,34 @@ package main
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"flag"
-	"fmt"
 	"io"
+	"maps"
 	"os"
-	"os/signal"
-	"strings"
-	"syscall"
-	"time"
+	"slices"
 
 	"golang.org/x/sys/unix"
 
 	"holdfast/cmd/holdfast/internal/control"
-	"holdfast/health"
+	"holdfast/internal/clientload"
 	"holdfast/legible"
-	"holdfast/proxy"
 )
 
-const aboutTop = `Shows which clients cause the load on a running holdfast.
+const aboutTop = `Shows which clients cause the load on a running holdfast: their commands, bytes, errors
+and new connections per second, by client name, source host, Redis user and library.
+The figures are averages over the last 5 seconds, and include clients that have closed.
 
-In a terminal, it refreshes every second. Into a pipe or with --json, it prints once.`
+Rows are sorted by share: that of all bytes, or of all commands and connections,
+whichever is larger.
 
-const examplesTop = `holdfast top`
+In a terminal, it refreshes every second until interrupted. Into a pipe or with --json,
+it prints all rows once.`
+
+const examplesTop = `holdfast top
+# Use the whole window for the source hosts:
+holdfast top --by host`
 
 // topView fetches what one refresh of top shows. It may take a while, and returns early if ctx is done.
 type topView func(ctx context.Context, target string) (topFrame, error)
@@ -31,8 +37,7 @@ type topView func(ctx context.Context, target string) (topFrame, error)
 // topFrame is what one refresh shows.
 type topFrame struct {
 	json []byte
-	// writeText writes the frame for a window of this size, which is zero for a pipe. What does not
-	// fit is cut off.
+	// writeText writes the frame for a window of this size, which is zero for a pipe.
 	writeText func(w io.Writer, size windowSize) error
 }
 
@@ -42,8 +47,15 @@ type windowSize struct{ columns, rows int }
 // topCommand implements "holdfast top".
 func topCommand(flags *flag.FlagSet) action {
 	asJSON := flags.Bool("json", false, "print JSON instead of text")
+	var by string
+	flags.Func("by", "show only the table for this `property`: "+groupingChoices, func(value string) error {
+		if by = value; !slices.Contains(clientload.GroupingNames[:], by) {
+			return errors.New("use " + groupingChoices)
+		}
+		return nil
+	})
 	return targetAction(flags, func(ctx context.Context, target, _ string, out streams) int {
-		view := topView(clientsView)
+		view := clientsView(by)
 		if !*asJSON && terminalSize(out).rows > 0 {
 			return refreshTop(ctx, target, view, out)
 		}
@@ -58,33 +70,30 @@ func topCommand(flags *flag.FlagSet) action {
 	})
 }
 
-func clientsView(ctx context.Context, target string) (topFrame, error) {
-	clients, body, err := control.Fetch[[]proxy.ClientStats](ctx, target, "/clients")
-	return topFrame{body, func(w io.Writer, _ windowSize) error { return health.WriteClients(w, clients) }}, err
+const groupingChoices = "name, host, user or library"
+
+// clientsView shows the load by one property of the clients, or by each if by is empty.
+func clientsView(by string) topView {
+	return func(ctx context.Context, target string) (topFrame, error) {
+		report, body, err := control.Fetch[clientload.Report](ctx, target, "/top")
+		if err == nil && by != "" {
+			maps.DeleteFunc(report.By, func(name string, _ []clientload.Row) bool { return name != by })
+			body, err = json.MarshalIndent(report, "", "  ")
+			body = append(body, '\n')
+		}
+		return topFrame{body, func(w io.Writer, size windowSize) error { return report.WriteText(w, size.columns, size.rows) }}, err
+	}
 }
 
 // refreshTop shows view at most once a second, until it is interrupted.
-func refreshTop(ctx context.Context, target string, view topView, out streams) int {
-	ctx, stop := signal.NotifyContext(ctx, syscall.SIGINT, syscall.SIGTERM)
-	defer stop()
-	for tick := time.Tick(watchInterval); ; {
-		var text strings.Builder
+func refreshTop(ctx context.Context, target string, view topView, terminal streams) int {
+	return watch(ctx, terminal, func(ctx context.Context, out streams) int {
 		frame, err := view(ctx, target)
 		if err == nil {
-			err = frame.writeText(&text, terminalSize(out))
+			err = frame.writeText(out.out, terminalSize(terminal))
 		}
-		streams{&text, &text}.report(err)
-		if ctx.Err() == nil {
-			lines := fitLines(text.String(), max(terminalSize(out).rows, 1))
-			fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
-		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
-			fmt.Fprintln(out.out)
-			return exitOK
-		}
-	}
+		return out.report(err)
+	})
 }
 
 // terminalSize returns the size of the terminal that out writes to, or zero if it is not a terminal.

@@ -27,13 +27,14 @@ func watch(ctx context.Context, out streams, show func(context.Context, streams)
 	defer stop()
 	tick := time.Tick(watchInterval)
 	for {
-		if rows := terminalSize(out).rows; rows == 0 {
+		if terminalSize(out).rows == 0 {
 			show(ctx, out)
 		} else {
 			var text strings.Builder
-			show(ctx, streams{&text, &text})
-			lines := fitLines(text.String(), rows)
-			fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
+			if show(ctx, streams{&text, &text}); ctx.Err() == nil { // otherwise the previous output stays
+				lines := fitLines(text.String(), max(terminalSize(out).rows, 1))
+				fmt.Fprint(out.out, disableLineWrap, cursorHome, strings.Join(lines, clearToLineEnd+"\r\n"), clearToLineEnd, clearToScreenEnd, enableLineWrap)
+			}
 		}
 		select {
 		case <-tick:

@@ -5,9 +5,11 @@ package sys
 import (
 	"context"
 	"net"
+	"net/netip"
 	"os"
 	"sync"
 	"syscall"
+	"unsafe"
 
 	"holdfast/handover"
 )
@@ -51,14 +53,14 @@ func (l *Listener) File() (*os.File, error) { return l.ln.File() }
 
 // Accept waits for a connection and returns its non-blocking descriptor. An error of the type
 // syscall.Errno affects only this call. After any other error the listener is unusable.
-func (l *Listener) Accept() (fd int, err error) {
+func (l *Listener) Accept() (fd int, host netip.Addr, err error) {
 	if closed := l.raw.Read(func(lfd uintptr) bool {
-		fd, err = rawAccept(int(lfd))
+		fd, host, err = rawAccept(int(lfd))
 		return err != syscall.EAGAIN
 	}); closed != nil {
-		return -1, closed
+		return -1, host, closed
 	}
-	return fd, err
+	return fd, host, err
 }
 
 // Close closes the socket and interrupts Accept. It may be called repeatedly and concurrently.
@@ -69,14 +71,19 @@ func (l *Listener) Close() {
 	})
 }
 
-// rawAccept accepts one connection in non-blocking mode. Unlike syscall.Accept4, it does not return
-// the peer's address, which would allocate.
-func rawAccept(fd int) (int, error) {
-	nfd, _, errno := syscall.RawSyscall6(syscall.SYS_ACCEPT4, uintptr(fd), 0, 0, syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0, 0)
-	if errno != 0 {
-		return -1, errno
+// rawAccept accepts one connection in non-blocking mode, and returns the peer's IP address. Unlike
+// syscall.Accept4, it does not allocate.
+func rawAccept(fd int) (int, netip.Addr, error) {
+	var peer syscall.RawSockaddrInet6 // large enough for IPv4 too
+	size := uint32(unsafe.Sizeof(peer))
+	nfd, _, errno := syscall.RawSyscall6(syscall.SYS_ACCEPT4, uintptr(fd), uintptr(unsafe.Pointer(&peer)), uintptr(unsafe.Pointer(&size)), syscall.SOCK_NONBLOCK|syscall.SOCK_CLOEXEC, 0, 0)
+	switch {
+	case errno != 0:
+		return -1, netip.Addr{}, errno
+	case peer.Family == syscall.AF_INET:
+		return int(nfd), netip.AddrFrom4((*syscall.RawSockaddrInet4)(unsafe.Pointer(&peer)).Addr), nil
 	}
-	return int(nfd), nil
+	return int(nfd), netip.AddrFrom16(peer.Addr).Unmap(), nil
 }
 
 // enableFreeBind allows a socket to bind to an address that this machine does not have yet (ip(7),

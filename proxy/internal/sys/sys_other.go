@@ -67,5 +67,5 @@ type Listener struct{}
 func Listen(context.Context, *os.File, string, bool) (*Listener, error) { return nil, errNotLinux }
 func (*Listener) Addr() string                                          { return "" }
 func (*Listener) File() (*os.File, error)                               { return nil, errNotLinux }
-func (*Listener) Accept() (int, error)                                  { return -1, errNotLinux }
+func (*Listener) Accept() (int, netip.Addr, error)                      { return -1, netip.Addr{}, errNotLinux }
 func (*Listener) Close()                                                {}

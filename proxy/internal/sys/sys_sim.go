@@ -76,5 +76,13 @@ func Listen(_ context.Context, _ *os.File, address string, _ bool) (*Listener, e
 	return &Listener{l}, err
 }
 
+func (l *Listener) Accept() (int, netip.Addr, error) {
+	fd, err := l.Listener.Accept()
+	if err != nil {
+		return fd, netip.Addr{}, err
+	}
+	return fd, PeerAddress(fd).Addr(), nil
+}
+
 // File is not needed for a simulated reload, because Listen shares the socket of a bound address.
 func (*Listener) File() (*os.File, error) { return nil, errors.ErrUnsupported }

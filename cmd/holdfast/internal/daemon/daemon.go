@@ -87,7 +87,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		Sentinel: group.Stats, Proxy: p.Stats, Routers: srv.routers.Stats, Alive: p.Alive,
 		Reload: srv.lastReload.get, Nodes: srv.nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
 		Yield: srv.migrator.Yield, Moves: srv.migrator.Stats, Handover: cfg.Handover.Keys(),
-		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill,
+		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill, Load: p.TakeLoad,
 		Switchover: srv.switchover,
 		Occupant: func(ctx context.Context) int {
 			st, _ := control.FindRunning(ctx, cfg)
