@@ -65,7 +65,7 @@ func sampleReport() Report {
 }
 
 func TestTextFillsTheWindow(t *testing.T) {
-	const want = `Per second, averaged over the last 5s, including clients that have closed.
+	const want = `Per second, over 5s. The share is of bytes or of commands, whichever is larger.
 
 share  commands   bytes in  bytes out  errors  conns  name
   99%        20      600 B  100.0 MiB       0     10  the-monthly-report-of-...

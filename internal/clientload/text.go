@@ -36,7 +36,7 @@ func (r Report) Caption() string {
 	case r.Total == Rates{}:
 		return fmt.Sprintf("No load in the last %.0fs.", r.Seconds)
 	}
-	return fmt.Sprintf("Per second, averaged over the last %.0fs, including clients that have closed.", r.Seconds)
+	return fmt.Sprintf("Per second, over %.0fs. The share is of bytes or of commands, whichever is larger.", r.Seconds)
 }
 
 // Sections formats the groupings that have rows, with at most n lines each.
