@@ -6,6 +6,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"holdfast/internal/eventlog"
 	"holdfast/internal/recent"
 )
 
@@ -47,8 +48,8 @@ type troubleState struct {
 
 // Timing of trouble logging.
 const (
-	resolveDelay  = 10 * time.Second // a trouble that returns within this time counts as continuous
-	settleTime    = 3 * time.Second  // startups and failovers cause many brief troubles, so younger ones are not logged
+	resolveDelay  = eventlog.ResolveDelay
+	settleTime    = eventlog.SettleTime
 	relogInterval = 10 * time.Minute // how often a persistent trouble is logged again
 )
 

@@ -84,7 +84,7 @@ func (s Snapshot) checkServing(l *troubleList, m sentinel.MasterStats) {
 			text = fmt.Sprintf("a holdfast that starts now could not serve master %s: %s", v.Name, reason)
 		}
 		trouble := l.add("master-unserved", v.Name, "", "%s", strings.TrimSuffix(text, ": "))
-		trouble.Since, trouble.Unready = m.Unserved, true
+		trouble.Since, trouble.Unready = cmp.Or(m.Since, m.Unserved), true
 	case m.LoginRefused:
 		l.add("login-refused", v.Name, v.Master, "master %s: %s, so holdfast cannot verify the node's role with that login; correct %s (holdfast rereads the file automatically)", v.Name, strings.TrimSuffix(m.LastProbe, "."), s.ownPasswordKeys())
 	case !v.Proven:

@@ -29,6 +29,7 @@ import (
 	"holdfast/doctor"
 	"holdfast/handover"
 	"holdfast/internal/clientload"
+	"holdfast/internal/eventlog"
 	"holdfast/internal/recent"
 	"holdfast/loglimit"
 	"holdfast/proxy"
@@ -82,6 +83,11 @@ type Sources struct {
 	// Occupant returns the PID of another holdfast that serves the health address, or 0. It may be
 	// nil.
 	Occupant func(context.Context) (pid int)
+	// History is the list of events, to which LogTroubles adds failovers and troubles. It may be nil.
+	History *eventlog.Log
+	// AwaitsPredecessor reports whether the old process may still add events to History, so that
+	// this one must not. It may be nil.
+	AwaitsPredecessor func() bool
 }
 
 // Moves counts the clients that migrated with virtual addresses between this node and others.
@@ -151,6 +157,9 @@ type Server struct {
 
 // New creates a server for address. It does not listen until Run is called.
 func New(address string, build Build, sources Sources, log zerolog.Logger) *Server {
+	if sources.History == nil {
+		sources.History = new(eventlog.Log)
+	}
 	s := &Server{address: address, build: build, sources: sources, log: log, limiter: connLimiter{conns: make(map[net.Conn]*trackedConn)}}
 	mux := http.NewServeMux()
 	mux.Handle("GET /healthz", throttledHandler(s.healthz))
@@ -162,6 +171,7 @@ func New(address string, build Build, sources Sources, log zerolog.Logger) *Serv
 	mux.Handle("GET /clients", jsonHandler(func() any { return s.sources.Clients() }))
 	mux.Handle("GET /top", s.topHandler())
 	mux.Handle("GET /slowlog", jsonHandler(func() any { return s.sources.Slow() }))
+	mux.Handle("GET /history", jsonHandler(func() any { return s.events() }))
 	mux.HandleFunc("POST /kill", controlHandler(s.handleKill))
 	mux.HandleFunc("POST /switchover", controlHandler(s.handleSwitchover))
 	mux.HandleFunc("POST /yield", controlHandler(s.handleYield))

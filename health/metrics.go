@@ -279,6 +279,9 @@ func (out metricSink) master(m sentinel.MasterStats) {
 	out.masterState(v)
 	out.gauge("master_epoch", "Epoch of the Sentinel configuration that names the current master.", float64(v.Epoch), labels...)
 	out.gauge("master_proven", "1 if holdfast has verified the master's role: the node itself replied role:master, and still replies.", boolToFloat(v.Proven), labels...)
+	if v.Serving() && !m.Since.IsZero() {
+		v.Since = m.Since
+	}
 	if !v.Since.IsZero() {
 		out.gauge("master_state_since_timestamp_seconds", "Unix time when the master's state last changed.", unixSeconds(v.Since), labels...)
 	}

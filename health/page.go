@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"holdfast/internal/clientload"
+	"holdfast/internal/eventlog"
 	"holdfast/legible"
 	"holdfast/proxy"
 )
@@ -22,9 +23,9 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
 	"formatClients": formatClients, "formatListener": formatListener, "plural": formatCountOf[int], "formatReadCount": Master.formatReadCount,
 	"replicaClass": replicaClass, "staleReplicasNote": Master.staleReplicasNote, "formatSilence": formatSilence,
-	"formatLastRequest": formatLastRequest,
-	"formatCommands":    func(n uint64) string { return formatCountOf(n, "command") },
-	"formatAmount":      formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
+	"formatLastRequest": formatLastRequest, "eventClass": eventClass,
+	"formatCommands": func(n uint64) string { return formatCountOf(n, "command") },
+	"formatAmount":   formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },
 	"plotWidth":           func() int { return maxSamples }, "plotHeight": func() int { return plotHeight },
 	"latestFirst": func(f []Failover) []Failover {
@@ -41,11 +42,12 @@ type pageData struct {
 	*Status
 	Plots  []Plot
 	Load   clientload.Report
+	Events []eventlog.Event // newest first
 	Script template.JS
 }
 
 func (s *Server) pageData() pageData {
-	return pageData{Status: s.status(), Plots: s.statsHistory.plots(), Load: s.recentLoad.report(), Script: liveScript}
+	return pageData{Status: s.status(), Plots: s.statsHistory.plots(), Load: s.recentLoad.report(), Events: s.events(), Script: liveScript}
 }
 
 // page renders the HTML status page, which shows whether holdfast is healthy and, if not, why. It

@@ -22,7 +22,7 @@ func (s *Server) snapshot() doctor.Snapshot {
 
 // troubles returns the troubles of snap, and records when they began and which masters are served.
 func (s *Server) troubles(snap doctor.Snapshot) []doctor.Trouble {
-	troubles := s.troubleHistory.SetSince(snap.Now, s.withRecentCounts(snap).Troubles())
+	troubles := s.troubleHistory.SetSince(snap.Now, s.withListedSince(s.withRecentCounts(snap).Troubles()))
 	s.services.record(snap, troubles)
 	return troubles
 }
@@ -30,13 +30,15 @@ func (s *Server) troubles(snap doctor.Snapshot) []doctor.Trouble {
 // troubleCheckInterval is how often LogTroubles checks for troubles.
 const troubleCheckInterval = time.Second
 
-// LogTroubles logs troubles and records when each began, until ctx is done.
+// LogTroubles logs troubles, and adds them and the failovers to the history, until ctx is done.
 func (s *Server) LogTroubles(ctx context.Context) {
 	ticker := time.NewTicker(troubleCheckInterval)
 	defer ticker.Stop()
 	for {
 		snap := s.snapshot()
-		s.troubleHistory.Log(snap.Now, s.troubles(snap), s.log)
+		troubles := s.troubles(snap)
+		s.troubleHistory.Log(snap.Now, troubles, s.log)
+		s.recordEvents(snap, troubles)
 		select {
 		case <-ctx.Done():
 			return

@@ -99,7 +99,7 @@ func TestPageMatchesGoldenFile(t *testing.T) {
 	f := healthyFixture()
 	var b strings.Builder
 	hist := history{samples: []sample{{answered: 10, bytes: 2048}, {answered: 20, bytes: 4096, waiting: 3, p99: time.Millisecond}, {answered: 5}}}
-	if err := pageTemplate.Execute(&b, pageData{Status: statusAtNoon(f), Plots: hist.plots(), Script: liveScript}); err != nil {
+	if err := pageTemplate.Execute(&b, pageData{Status: statusAtNoon(f), Plots: hist.plots(), Events: f.server().events(), Script: liveScript}); err != nil {
 		t.Fatal(err)
 	}
 	checkGolden(t, "page.html", b.String())

@@ -86,7 +86,7 @@ type SentinelCounts struct {
 
 // Failover is one period without a served master. Steps are in chronological order.
 type Failover struct {
-	Number  uint64                `json:"number"` // sequence number since the process started
+	Number  uint64                `json:"number"` // sequence number, which continues after a reload
 	From    string                `json:"from"`
 	To      string                `json:"to"` // new master; equal to from if the old master came back
 	Epoch   uint64                `json:"epoch"`
@@ -158,10 +158,7 @@ func masterStatus(now time.Time, stats sentinel.Stats, proxyStats proxy.MasterSt
 	}
 	s := stats.Masters[i]
 	m.State, m.Epoch, m.Address, m.RunID = s.View.State.String(), s.View.Epoch, s.View.Master, s.View.RunID
-	m.Proven, m.Since, m.Reason = s.View.Proven, s.View.Since, cmp.Or(s.Reason, s.View.Reason)
-	if !s.Unserved.IsZero() {
-		m.Since = s.Unserved
-	}
+	m.Proven, m.Since, m.Reason = s.View.Proven, cmp.Or(s.Since, s.Unserved, s.View.Since), cmp.Or(s.Reason, s.View.Reason)
 	m.LastProbe, m.LastProof = s.LastProbe, s.LastProof
 	m.Silent, m.LastReply, m.Stale = s.Silent, s.Reached, s.Stale
 	m.DownAt, m.Outlook = s.Detection.DownAt, outlook(now, s, proxyStats.MaxWait)

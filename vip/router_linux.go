@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/eventlog"
 	"holdfast/loglimit"
 )
 
@@ -58,6 +59,9 @@ type router struct {
 	filePassword config.Secret // last value read from the password file; machine.vip has the one in use
 
 	inheriting bool // addresses on the interface are not leftovers: they come from the old process, or from before a Pause
+
+	history *eventlog.Log // see Routers.RecordMoves; may be nil
+	owner   bool          // this machine was VRRP master at the last change of state, also in the old process
 
 	sent, received, announced uint64
 	rejected, failures        map[string]uint64
@@ -123,6 +127,7 @@ func (r *router) run(ctx context.Context) {
 	defer r.closeSocket()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	r.owner = r.inheriting
 	r.reloadPassword()
 	r.checkLink()
 	if r.inheriting && r.linkProblem == "" {
@@ -425,6 +430,7 @@ func (r *router) runAction(a action) error {
 		}
 	case actionEnterState:
 		r.reportState(a)
+		r.recordMove(a)
 	case actionAlarm:
 		r.logLimit.Event(time.Now(), a.alarm, "", r.log.Error()).Msg(a.reason)
 	}

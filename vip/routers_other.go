@@ -10,6 +10,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/eventlog"
 )
 
 // Routers runs the VRRP instances of this node. Only Linux supports any.
@@ -49,6 +50,9 @@ func (*Routers) Yield(string, YieldOptions) bool { return false }
 
 // TakeOver reports that this node is not master.
 func (*Routers) TakeOver(string, string) bool { return false }
+
+// RecordMoves does nothing.
+func (*Routers) RecordMoves(*eventlog.Log) {}
 
 // Inherit does nothing.
 func (*Routers) Inherit([]string) {}

@@ -44,6 +44,7 @@ func commands() []command {
 		{"acl", "[FILE]", "print the Redis ACL rules that a configuration needs", aboutACL, examplesACL, aclCommand},
 		{"doctor", "[FILE]", "find problems in the Sentinels, the Redis nodes and this machine", aboutDoctor, examplesDoctor, doctorCommand},
 		{"status", "", "show the state of a running holdfast", aboutStatus, examplesStatus, statusCommand},
+		{"history", "", "list failovers, troubles, reloads and moves of a virtual address", aboutHistory, examplesHistory, historyCommand},
 		{"ready", "", "check whether a running holdfast can serve clients", aboutReady, examplesReady, probeCommand("/readyz")},
 		{"health", "", "check whether a running holdfast is alive, for container health checks", aboutHealth, examplesHealth, probeCommand("/healthz")},
 		{"clients", "", "list the clients of a running holdfast, or disconnect one", aboutClients, examplesClients, clientsCommand},

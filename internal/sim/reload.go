@@ -64,6 +64,7 @@ func (p *process) takeOver(old *process) bool {
 	p.proxy.InheritClocks(old.proxy.Clocks())
 	p.group.Inherit(old.group.Choices())
 	p.group.InheritLineages(old.group.Lineages())
+	p.group.InheritFailovers(old.group.FailoverRecords())
 	p.startTracker()
 	ok, wait := p.verifyMasters(before)
 	for start := time.Now(); wait && time.Since(start) < verifyTimeout; ok, wait = p.verifyMasters(before) {

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -9,18 +10,19 @@ import (
 // Failover is one period in which a master was not served: from leaving Serving until entering it
 // again. The times of steps that did not occur are zero.
 type Failover struct {
-	Number   uint64 // starts at 1 for each master; see View.Failover
-	From, To string // master addresses; equal if the same master came back
-	Epoch    uint64 // epoch of To
-	Why      string // why serving stopped
-	Began    time.Time
-	Doubted  time.Time // the master was found to be down, or reported another role
-	Fenced   time.Time // a leader was about to promote a replica
-	Selected time.Time // the selected replica became known
-	Promoted time.Time // the promotion was first seen
-	Switched time.Time // To was accepted as master
-	Served   time.Time // To was served, which ends the failover
-	Lost     int64     // lower bound of the bytes written on From that are missing on To
+	Number   uint64    `json:"Number"` // starts at 1 for each master, and continues after a reload; see View.Failover
+	From     string    `json:"From"`   // the master's address
+	To       string    `json:"To"`     // equal to From if the same master came back
+	Epoch    uint64    `json:"Epoch"`  // epoch of To
+	Why      string    `json:"Why"`    // why serving stopped
+	Began    time.Time `json:"Began"`
+	Doubted  time.Time `json:"Doubted"`  // the master was found to be down, or reported another role
+	Fenced   time.Time `json:"Fenced"`   // a leader was about to promote a replica
+	Selected time.Time `json:"Selected"` // the selected replica became known
+	Promoted time.Time `json:"Promoted"` // the promotion was first seen
+	Switched time.Time `json:"Switched"` // To was accepted as master
+	Served   time.Time `json:"Served"`   // To was served, which ends the failover
+	Lost     int64     `json:"Lost"`     // lower bound of the bytes written on From that are missing on To
 }
 
 // Moved reports whether the failover ended with a different master.
@@ -65,11 +67,7 @@ func (m *Machine) beginOutage(reason string) {
 // failoverNumber returns the number of the latest failover that has begun, or 0 if there has been
 // none.
 func (m *Machine) failoverNumber() uint64 {
-	n := m.counts.Moves + m.counts.Interruptions
-	if m.outage.active {
-		n++
-	}
-	return n
+	return cmp.Or(m.unfinishedFailover().Number, m.lastNumber)
 }
 
 // recordSwitch records that a different master is about to be accepted.
@@ -83,23 +81,37 @@ func (m *Machine) recordSwitch(addr, reason string) {
 
 // endOutage ends the outage when a master is served again.
 func (m *Machine) endOutage() {
-	if !m.outage.active {
+	done := m.unfinishedFailover()
+	if done.Number == 0 {
 		return
 	}
-	done := m.outage.Failover
+	done.To, done.Epoch, done.Served, done.Lost = m.addr, m.epoch, m.now, max(done.Lost, m.outage.Lost)
 	m.outage = outage{}
-	done.To, done.Epoch, done.Served = m.addr, m.epoch, m.now
 	if done.Moved() {
-		m.counts.Moves++
-		m.counts.MoveDurations.Add(done.Held())
 		m.abandoned = Abandoned{}
+	}
+	m.addFailover(done)
+}
+
+// addFailover counts and lists a completed failover.
+func (m *Machine) addFailover(f Failover) {
+	if m.isInherited(f) {
+		m.lastNumber = max(m.lastNumber, f.Number)
+		return
+	}
+	f.Number = max(f.Number, m.lastNumber+1) // the predecessor may have used it during the reload
+	m.lastNumber = f.Number
+	if f.Moved() {
+		m.counts.Moves++
+		m.counts.MoveDurations.Add(f.Held())
 	} else {
 		m.counts.Interruptions++
 	}
 	if len(m.history) == maxFailoverHistory {
 		m.history = m.history[1:]
 	}
-	m.history = append(m.history, done)
+	m.history = append(m.history, f)
+	m.ownFailovers = min(m.ownFailovers+1, len(m.history))
 }
 
 // Step is a named point in time during a Failover.

@@ -102,6 +102,10 @@ type Machine struct {
 	wantPoll bool
 	polledAt time.Time // when a poll was last requested
 	logQueue []LogEntry
+
+	lastNumber   uint64         // the highest number of a completed failover
+	ownFailovers int            // how many at the end of history are not inherited
+	predecessor  FailoverRecord // zero without a reload
 }
 
 // New returns a Machine that knows no Sentinel and no master yet.

@@ -24,6 +24,7 @@ type MasterStats struct {
 
 	Refused      bool      // the master is not served because of failover.lineage: require
 	Unserved     time.Time // when the master stopped being served; zero while it is served
+	Since        time.Time // View.Since while the master is served, and otherwise Unserved, but continued across reloads
 	Abandoned    Abandoned
 	LoginRefused bool // the master refuses holdfast's own login
 
@@ -103,7 +104,7 @@ func (m *Machine) countEvent(kind string) {
 
 func (m *Machine) stats(t Tally) MasterStats {
 	s := MasterStats{
-		View: m.view, Reason: m.reason, Abandoned: m.abandoned,
+		View: m.view, Reason: m.reason, Abandoned: m.abandoned, Since: m.since(),
 		Refused:        m.lineage.Refused && m.addr != "",
 		LoginRefused:   m.probes[m.addr].LoginRefused,
 		DownAfter:      m.downAfter(),

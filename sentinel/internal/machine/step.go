@@ -64,6 +64,9 @@ type Snapshot struct {
 
 	Alert, ShortAlert  bool // see sentinel.Alert
 	FencedBySwitchover bool
+
+	lastNumber uint64 // see FailoverRecord
+	unfinished Failover
 }
 
 // Step handles one input. It is the only way to change or read a Machine.
@@ -94,6 +97,8 @@ func (m *Machine) Step(now time.Time, in Input) Output {
 		m.handleDemotion(in)
 	case Lineage:
 		m.inheritLineage(in)
+	case FailoverRecord:
+		m.inheritFailovers(in)
 	}
 	m.updateStreams()
 	m.updateNodes()
@@ -116,6 +121,7 @@ func (m *Machine) takeSnapshot() *Snapshot {
 		MasterStats: m.stats(t), TakenAt: m.now, Foreign: maps.Clone(m.foreign), Lineage: m.lineage, Streams: m.streams, Sentinels: t,
 		Nodes: m.otherNodes, MasterProbe: m.probes[m.addr], Failure: m.failure(), RestartWatch: m.restartWatch(t), Replaced: m.replacedMaster(t),
 		Alert: !m.alertDeadline().IsZero(), ShortAlert: !m.shortAlertDeadline().IsZero(), FencedBySwitchover: m.isFencedBySwitchover(),
+		lastNumber: m.lastNumber, unfinished: m.unfinishedFailover(),
 	}
 	m.view.stats.Store(&s.MasterStats)
 	return s

@@ -31,6 +31,7 @@ import (
 	"holdfast/config"
 	"holdfast/doctor"
 	"holdfast/health"
+	"holdfast/internal/eventlog"
 	"holdfast/proxy"
 	"holdfast/sentinel"
 	"holdfast/vip"
@@ -81,6 +82,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		}
 		return fmt.Errorf("cannot manage virtual addresses: %w", err)
 	}
+	srv.routers.RecordMoves(&srv.history)
 	srv.migrator = peer.New(cfg, p, srv.routers, log)
 	srv.nodeChecks = doctor.NewNodePoller(func() []sentinel.MasterStats { return group.Stats().Masters }, cfg).UseDialerOf(group)
 	srv.health = health.New(cfg.Health.Address, build, health.Sources{
@@ -89,6 +91,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		Yield: srv.migrator.Yield, Moves: srv.migrator.Stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill, Load: p.TakeLoad,
 		Switchover: srv.switchover,
+		History:    &srv.history, AwaitsPredecessor: srv.awaitsSummary,
 		Occupant: func(ctx context.Context) int {
 			st, _ := control.FindRunning(ctx, cfg)
 			return st.PID
@@ -108,6 +111,7 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 	srv.fitness = health.NewFitness(cfg.VIP, gracePeriod, group, p.Stats, p.Alive, srv.routers.FitnessRequests(), srv.routers.SetFitness)
 	srv.monitor = newProcessMonitor(srv.predecessor == nil)
 	srv.takenOver, srv.markTakenOver = context.WithCancel(context.Background())
+	srv.markTakenOver = srv.recordingStart(build, srv.markTakenOver)
 	return nil
 }
 
@@ -145,6 +149,10 @@ type server struct {
 	lastReload  reloadStatus
 	adopting    atomic.Bool // the predecessor may have more clients to hand over
 	adoptionMu  sync.Mutex  // locked while clients from the predecessor are accepted but not committed
+
+	history    eventlog.Log
+	tookOverAt atomic.Pointer[time.Time] // nil until takenOver is done
+	hasSummary atomic.Bool               // msgSummary has been applied
 
 	networksFile atomic.Pointer[os.File] // see networks.go; nil before the first reload
 

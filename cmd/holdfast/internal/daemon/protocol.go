@@ -84,12 +84,15 @@ type masterState struct {
 	// it waits.
 	Unverified bool `json:"Unverified,omitzero"` // see unverifiedMasters
 	Unserved   bool `json:"Unserved,omitzero"`   // unverified because it is not served at all
+
+	Past *past `json:"Past,omitempty"` // only under processKey
 }
 
 // handoverSummary is the payload of msgSummary.
 type handoverSummary struct {
 	health.Reload
 	Scripts map[string][]proxy.Script `json:"Scripts,omitempty"` // those that clients have sent since msgMasterStates
+	Past    *past                     `json:"Past,omitempty"`
 }
 
 // scriptsForOldRelease returns the payload of msgScripts: the most valuable scripts that fit into

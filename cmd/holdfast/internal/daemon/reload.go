@@ -66,7 +66,7 @@ func (lc *lifecycle) startReload() {
 	case lc.replaced:
 		lc.monitor.forwardSignal(syscall.SIGHUP)
 	case lc.vipCtx.Err() != nil:
-		lc.lastReload.recordFailure(time.Now(), "this process is draining")
+		lc.recordFailedReload(time.Now(), "this process is draining")
 		lc.log.Warn().Msg("reload refused: this process is draining")
 	case lc.cancelStart != nil:
 		lc.reloadPending = true
@@ -93,7 +93,7 @@ func (lc *lifecycle) handleStartResult(result startResult) {
 	lc.cancelStart, lc.replaced = nil, result.err == nil
 	if !lc.replaced {
 		sdNotify("READY=1") // the successor would have sent this
-		lc.lastReload.recordFailure(lc.startedAt, result.err.Error())
+		lc.recordFailedReload(lc.startedAt, result.err.Error())
 		lc.log.Error().Str("reason", result.err.Error()).Msg("reload failed; this process is still serving")
 		return
 	}
@@ -397,7 +397,7 @@ func (lc *lifecycle) reportSummary(s *successor, handedOver proxy.HandoverResult
 		Dur("linger_ms", time.Duration(lc.cfg.Handover.Linger)).Str("at_most", lc.cfg.Handover.Linger.String()).Msg("handed over clients to the new process")
 	s.conn.SetTimeout(ReplyTimeout)
 	status := health.Reload{Clients: handedOver.Clients, Longest: handedOver.Longest.Seconds(), Stayed: stayed}
-	_ = s.sendJSON(msgSummary, handoverSummary{status, lc.proxy.ExportScripts(true)}) // transferClients reports a broken connection
+	_ = s.sendJSON(msgSummary, handoverSummary{Reload: status, Scripts: lc.proxy.ExportScripts(true), Past: lc.exportPast()}) // transferClients reports a broken connection
 }
 
 // missingVIPs returns the virtual addresses that are no longer on this machine. Clients that stayed

@@ -59,6 +59,7 @@ func (srv *server) masterStates(stats sentinel.Stats) map[string]masterState {
 			states[name] = state
 		}
 	}
+	states[processKey] = masterState{Past: srv.exportPast()}
 	return states
 }
 
@@ -118,6 +119,8 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 	delete(prev.sockets, networksFileName)
 	p.Inherit(prev.sockets)
 	p.InheritServerInfos(prev.serverInfos)
+	past := prev.masters[processKey].Past
+	delete(prev.masters, processKey)
 	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
 	for name, m := range prev.masters {
 		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
@@ -131,6 +134,7 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 	p.InheritCursors(cursors)
 	srv.group.Inherit(choices)
 	srv.group.InheritLineages(lineages)
+	srv.inheritPast(past)
 	for _, f := range prev.sockets {
 		f.Close() // its listener was removed from the configuration
 	}
@@ -184,6 +188,7 @@ func (srv *server) adoptClients(ctx, vipCtx context.Context) {
 			if json.Unmarshal(f.Payload, &summary) == nil {
 				srv.proxy.ImportScripts(summary.Scripts)
 			}
+			srv.completePast(ctx, summary.Past)
 			srv.lastReload.recordSuccess(f.Payload)
 			continue
 		}
