@@ -58,7 +58,7 @@ func (l *loop) checkBackend(backend *backend) error {
 
 // checkLoopCounters compares the loop's totals with the sums over its descriptors.
 func (l *loop) checkLoopCounters() error {
-	var sessions, held, output, retained, deep, upstreams, shared int
+	var sessions, held, output, retained, deep, metered, upstreams, shared int
 	for fd := range l.slots {
 		if s := l.slots[fd].session; s != nil {
 			sessions++
@@ -66,6 +66,7 @@ func (l *loop) checkLoopCounters() error {
 			output += s.out.size()
 			retained += s.in.retainedBytes
 			deep += s.extras().deepBytes
+			metered += oneIf(s.meter != nil && l.meters.active[s.meter.index] == s.meter)
 		} else if u := l.slots[fd].upstream; u != nil {
 			upstreams++
 			shared += oneIf(u.isShared())
@@ -76,6 +77,8 @@ func (l *loop) checkLoopCounters() error {
 		return fmt.Errorf("dials: %d are counted as active, which is out of range or leaves one queued", l.activeDials)
 	case l.numSessions != sessions:
 		return counterError("sessions", l.numSessions, sessions)
+	case len(l.meters.active) != metered:
+		return counterError("meters", len(l.meters.active), metered)
 	case l.heldBytes != held:
 		return counterError("held bytes", l.heldBytes, held)
 	case l.outputBytes != output:

@@ -283,7 +283,7 @@ func (l *loop) completeBatch(r *replicaConn, b *readBatch) {
 		b.session.readPos.numMoved = 0
 		r.counters.answered.Add(uint64(b.count))
 		b.session.countReplicaReads(b.ids)
-		b.session.ensureMeter().listener.Reads += uint64(b.count)
+		b.session.traffic().Reads += uint64(b.count)
 		b.session.backend.countAnswered(b.session, b.count)
 		if b.session.out.unconfirmed == nil { // otherwise it stops when the replies are released
 			l.stopStopwatch(b.session)
@@ -369,7 +369,7 @@ func (l *loop) detachBatch(b *readBatch) {
 	b.session, s.batch = nil, nil
 	if b.answered > 0 {
 		s.countReplicaReads(b.ids[:b.answered])
-		s.ensureMeter().listener.Reads += uint64(b.answered)
+		s.traffic().Reads += uint64(b.answered)
 		s.backend.countAnswered(s, b.answered)
 	}
 	if b.answered > 0 && !b.replica.allowStale { // the delivered replies may be newer than the client's previous position

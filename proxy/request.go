@@ -123,7 +123,7 @@ func (s *session) recordRouted(r *command.Route, n int) {
 	if r.Writes && s.lastSend.writeUpstream != s.upstream {
 		s.lastSend.recordWrite(s.upstream)
 	}
-	s.ensureMeter().listener.countCommands(r, uint64(n))
+	s.traffic().countCommands(r, uint64(n))
 }
 
 // forward flushes the accepted commands.

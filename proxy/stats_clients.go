@@ -21,26 +21,24 @@ type sessionStats struct {
 
 // countConnection counts a newly accepted client.
 func (s *session) countConnection(host netip.Addr) {
-	m := s.startMeter(host)
-	m.Connections++
-	m.listener.Connections++
+	s.startMeter(host)
+	s.meter.connections++
+	s.traffic().Connections++
 }
 
 // countBytesIn counts bytes read from the client.
 func (s *session) countBytesIn(n int) {
+	s.ensureMeter()
 	s.stats.bytesIn += uint64(n)
-	m := s.ensureMeter()
-	m.BytesIn += uint64(n)
-	m.listener.BytesIn += uint64(n)
+	s.traffic().BytesIn += uint64(n)
 	s.backend.counters.add(statBytesIn, n)
 }
 
 // countBytesOut counts bytes written to the client's socket.
 func (s *session) countBytesOut(n int) {
+	s.ensureMeter()
 	s.stats.bytesOut += uint64(n)
-	m := s.ensureMeter()
-	m.BytesOut += uint64(n)
-	m.listener.BytesOut += uint64(n)
+	s.traffic().BytesOut += uint64(n)
 	s.backend.counters.add(statBytesOut, n)
 }
 
@@ -53,10 +51,9 @@ func (s *session) countAccepted(n int) {
 
 // addAccepted is countAccepted for commands that the caller has counted by name.
 func (s *session) addAccepted(n int) {
+	s.ensureMeter()
 	s.stats.commands += uint64(n)
-	m := s.ensureMeter()
-	m.Commands += uint64(n)
-	m.listener.Commands += uint64(n)
+	s.traffic().Commands += uint64(n)
 	s.backend.counters.add(statAccepted, n)
 }
 

@@ -74,7 +74,7 @@ func (c *commandCounters) publish() {
 // countError counts a command of s whose reply is an error.
 func (s *session) countError(id command.ID) {
 	s.backend.commands.of(id).errors++
-	s.ensureMeter().Errors++
+	s.ensureMeter().errors++
 }
 
 // countIfError is countError if reply is an error.

@@ -7,19 +7,26 @@ import (
 	"holdfast/internal/clientload"
 )
 
-// An active session counts its load in a meter. Its name and the like are looked up only when the
-// meter is collected: on request, which is once a second, and when the session leaves the loop. An
-// idle session has no meter, and so costs neither memory nor time.
+// The load of a session is the growth of its totals since its meter was last collected: on request,
+// which is once a second, and when the session leaves the loop. Only then are its name and the like
+// looked up. A command does not touch the meter, and an idle session has none.
 
-// meter is where a session counts its load.
+// meter measures the load of an active session.
 type meter struct {
-	clientload.Counts                  // since it was last collected
-	listener          *trafficCounters // the totals of the session's listener
+	session *session
+	host    netip.Addr
 
-	session   *session
-	host      netip.Addr
+	base                sessionStats // its totals at the last collection
+	errors, connections uint64       // since then
+
 	index     int    // in meters.active
 	startedIn uint64 // meters.collections at its start
+}
+
+// counts returns the load since the last collection.
+func (m *meter) counts() clientload.Counts {
+	now := &m.session.stats
+	return clientload.Counts{Commands: now.commands - m.base.commands, BytesIn: now.bytesIn - m.base.bytesIn, BytesOut: now.bytesOut - m.base.bytesOut, Errors: m.errors, Connections: m.connections}
 }
 
 // meters are the meters of one loop.
@@ -30,7 +37,8 @@ type meters struct {
 	hostText    []byte           // a buffer for collect
 }
 
-// ensureMeter returns the session's meter, which it starts if the session was idle.
+// ensureMeter returns the session's meter, which it starts if the session was idle. It must be
+// called before the session's totals grow.
 func (s *session) ensureMeter() *meter {
 	if s.meter == nil {
 		s.resumeMeter()
@@ -41,19 +49,18 @@ func (s *session) ensureMeter() *meter {
 // resumeMeter is separate so that ensureMeter is inlined.
 func (s *session) resumeMeter() {
 	var host netip.Addr
-	if s.phase != phaseClosed { // otherwise its descriptor is gone, and only its listener's totals count
+	if s.phase != phaseClosed { // otherwise its descriptor is gone, and the meter is never collected
 		host = s.peer().Addr()
 	}
 	s.startMeter(host)
 }
 
-func (s *session) startMeter(host netip.Addr) *meter {
+func (s *session) startMeter(host netip.Addr) {
 	l := s.backend.loop
-	s.meter = &meter{listener: l.traffic[s.listener.index], session: s, host: host, index: len(l.meters.active), startedIn: l.meters.collections}
+	s.meter = &meter{session: s, host: host, base: s.stats, index: len(l.meters.active), startedIn: l.meters.collections}
 	if s.phase != phaseClosed {
 		l.meters.active = append(l.meters.active, s.meter)
 	}
-	return s.meter
 }
 
 // onClose collects the meter of a session that is closed or handed over.
@@ -72,7 +79,8 @@ func (ms *meters) remove(m *meter) {
 
 // collect moves the counts of m into the table.
 func (ms *meters) collect(m *meter) {
-	if m.Counts == (clientload.Counts{}) {
+	counts := m.counts()
+	if counts == (clientload.Counts{}) {
 		return
 	}
 	s := m.session
@@ -84,8 +92,8 @@ func (ms *meters) collect(m *meter) {
 		}
 		client[clientload.ByLibrary] = []byte(refused)
 	}
-	ms.collected.Add(&client, m.Counts)
-	m.Counts = clientload.Counts{}
+	ms.collected.Add(&client, counts)
+	m.base, m.errors, m.connections = s.stats, 0, 0
 }
 
 // acceptedUser returns the Redis user of the session's commands. It is never one from a login that
@@ -111,9 +119,9 @@ func (l *loop) collectMeters(end int, result chan<- *clientload.Table) {
 	start := max(end-clientListBatchSize, 0)
 	for i := end - 1; i >= start; i-- {
 		switch m := ms.active[i]; {
-		case m.Counts == clientload.Counts{}:
+		case m.counts() == clientload.Counts{}:
 			ms.remove(m)
-		case m.Connections > 0 && m.Commands <= maxHandshakeCommands && m.startedIn == ms.collections:
+		case m.connections > 0 && m.session.stats.commands <= maxHandshakeCommands && m.startedIn == ms.collections:
 			// It waits for the next collection, so that its handshake counts under its name.
 		default:
 			ms.collect(m)

@@ -120,6 +120,25 @@ func TestLoadShowsOnlyAcceptedUsers(t *testing.T) {
 	expectLoad(t, env.takeLoad(), "user", map[string]clientload.Rates{"app": accepted, "": failed})
 }
 
+// A client that has swapped its user and password must not find the password in a list.
+func TestUserOfLoginInFlightIsNotShown(t *testing.T) {
+	node := startRedis(t)
+	env := newTestEnv(t, node.Addr, withLongNodeTimeout)
+	c := env.dial()
+	c.doExpect(pong, "PING")
+	must(t, node.Freeze())
+	c.sendCommand("HELLO", "3", "AUTH", "word", "app")
+	eventually(t, "the login to be read", func() bool { return env.proxy.Clients()[0].State != "idle" })
+	if user := env.proxy.Clients()[0].User; user != "" {
+		t.Errorf("the list of clients has the user %q", user)
+	}
+	if rows := env.takeLoad().By["user"]; len(rows) != 1 || rows[0].Value != "" {
+		t.Errorf("load by user: %+v", rows)
+	}
+	must(t, node.Thaw())
+	c.expectPrefix("-WRONGPASS")
+}
+
 func TestLoadIncludesErrorsOfHoldfast(t *testing.T) {
 	env := newTestEnv(t, startRedis(t).Addr, withListenerPassword, withLongFence, func(cfg *config.Config) { cfg.Hold.MaxWait = config.Duration(50 * time.Millisecond) })
 	want := clientload.Rates{Connections: 1}

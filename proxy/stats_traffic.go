@@ -24,6 +24,9 @@ type trafficCounters struct {
 	published atomic.Pointer[Traffic]
 }
 
+// traffic returns the counters of the session's listener.
+func (s *session) traffic() *trafficCounters { return s.backend.loop.traffic[s.listener.index] }
+
 // countCommands counts n accepted commands by category.
 func (t *Traffic) countCommands(r *command.Route, n uint64) {
 	switch {
