@@ -104,7 +104,7 @@ func (l *loop) rewriteClientIDs(u *upstream, k command.Kind, cmd, frame []byte) 
 			return []byte(getNameReply(s.state))
 		}
 	case "info", "list":
-		return l.rewriteClientList(s, frame)
+		return l.rewriteClientList(s, frame, command.Is(args[1], "list"))
 	case "tracking":
 		s.editExtras().redirectID = s.extras().lookup.referencedClient(args)
 	case "getredir":
@@ -139,7 +139,7 @@ func getNameReply(state *command.State) string {
 
 // rewriteClientList replaces the node's ids in a reply to CLIENT LIST or CLIENT INFO where the
 // client is known: for the session itself, and for the clients that its command named.
-func (l *loop) rewriteClientList(s *session, frame []byte) []byte {
+func (l *loop) rewriteClientList(s *session, frame []byte, isList bool) []byte {
 	text, ok := resp.String(frame)
 	if !ok {
 		return nil
@@ -149,8 +149,31 @@ func (l *loop) rewriteClientList(s *session, frame []byte) []byte {
 		pairs = append(pairs, fmt.Sprintf("id=%d addr=", nodeID), fmt.Sprintf("id=%d addr=", id))
 	}
 	list := strings.NewReplacer(pairs...).Replace(string(text))
+	if isList {
+		list = referToClients(list)
+	}
 	if frame[0] == '=' {
 		return fmt.Appendf(nil, "=%d\r\ntxt:%s\r\n", len(list)+4, list)
 	}
 	return fmt.Appendf(nil, "$%d\r\n%s\r\n", len(list), list)
+}
+
+// clientsHint has the form that Redis recommends for a library's name, which allows no spaces.
+const clientsHint = " lib-name=holdfast(for-its-clients-run:holdfast-clients)"
+
+// referToClients makes the shared connections in a CLIENT LIST say where their clients are listed. It uses
+// lib-name, which Redis has had since 7.2, because some parsers reject an unknown field.
+func referToClients(list string) string {
+	var b strings.Builder
+	for line := range strings.Lines(list) {
+		switch {
+		case !strings.Contains(line, " name=holdfast "):
+		case strings.Contains(line, " lib-name="):
+			line = strings.Replace(line, " lib-name= ", clientsHint+" ", 1)
+		default:
+			line = strings.Replace(line, "\n", clientsHint+"\n", 1)
+		}
+		b.WriteString(line)
+	}
+	return b.String()
 }
