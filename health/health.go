@@ -2,10 +2,11 @@
 // health probes, Prometheus metrics, a JSON status and a status page.
 //
 // GET requests have no side effects. Four POST requests change state: switchover, reload, yield (of
-// virtual addresses) and kill (of a client); this package only forwards them. A fifth runs the
-// examination of doctor. All other output comes from snapshots, so requests do not slow down the data
-// path, and their number, rate, duration and size are limited. The server runs for the whole life of
-// the process and never makes it exit: if its address is in use, it retries.
+// virtual addresses) and kill (of a client); this package only forwards them. They are accepted only
+// from this machine, as are those for doctor's examination, sampled keys and Go's profiles. All other
+// output comes from snapshots, so requests do not slow down the data path, and their number, rate,
+// duration and size are limited. The server runs for the whole life of the process and never makes it
+// exit: if its address is in use, it retries.
 //
 // The package also decides whether this node is fit to own the virtual addresses, because no other
 // package has all the inputs. See [Fitness].
@@ -30,6 +31,7 @@ import (
 	"holdfast/handover"
 	"holdfast/internal/clientload"
 	"holdfast/internal/eventlog"
+	"holdfast/internal/keysample"
 	"holdfast/internal/recent"
 	"holdfast/loglimit"
 	"holdfast/proxy"
@@ -70,6 +72,8 @@ type Sources struct {
 	Slow      func() []proxy.SlowCommand
 	// Load returns the load that clients have caused since its last call. It may be nil.
 	Load func(context.Context) *clientload.Table
+	// SampleKeys samples keys for a duration, and fails only if the context is done. It may be nil.
+	SampleKeys func(context.Context, time.Duration) (keysample.Report, error)
 	// Kill closes the client with the given ID and reports whether it existed.
 	Kill func(id uint64) bool
 	// Switchover runs a planned failover. It returns when the failover has finished and all
@@ -177,6 +181,8 @@ func New(address string, build Build, sources Sources, log zerolog.Logger) *Serv
 	mux.HandleFunc("POST /yield", controlHandler(s.handleYield))
 	mux.HandleFunc("POST /reload", controlHandler(s.handleReload))
 	mux.HandleFunc("POST /doctor", controlHandler(s.handleDoctor))
+	mux.HandleFunc("POST /keys", controlHandler(s.handleKeys))
+	mux.HandleFunc("GET /debug/pprof/{name}", s.profileHandler())
 	s.routes = withVersionHeader(build.Version, s.limiter.wrap(mux))
 	return s
 }

@@ -161,13 +161,14 @@ func (l *loop) rewriteClientList(s *session, frame []byte, isList bool) []byte {
 // clientsHint has the form that Redis recommends for a library's name, which allows no spaces.
 const clientsHint = " lib-name=holdfast(for-its-clients-run:holdfast-clients)"
 
-// referToClients makes the shared connections in a CLIENT LIST say where their clients are listed. It uses
+// referToClients makes holdfast's connections in a CLIENT LIST say where its clients are listed. That
+// includes the internal ones, because idle clients need no shared connection. It uses
 // lib-name, which Redis has had since 7.2, because some parsers reject an unknown field.
 func referToClients(list string) string {
 	var b strings.Builder
 	for line := range strings.Lines(list) {
 		switch {
-		case !strings.Contains(line, " name=holdfast "):
+		case !strings.Contains(line, " name=holdfast ") && !strings.Contains(line, " name=holdfast-own "):
 		case strings.Contains(line, " lib-name="):
 			line = strings.Replace(line, " lib-name= ", clientsHint+" ", 1)
 		default:

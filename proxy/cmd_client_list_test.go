@@ -15,8 +15,7 @@ func TestClientListRefersToHoldfastClients(t *testing.T) {
 	for _, server := range redistest.AvailableServers(t) {
 		t.Run(server, func(t *testing.T) {
 			env := newTestEnv(t, redistest.New(t, redistest.Options{Server: server}).Nodes[0].Addr, func(cfg *config.Config) { cfg.Listeners[0].Mode = config.Shared })
-			env.dial().doExpect(pong, "PING")
-			for _, proto := range []string{"2", "3"} {
+			for _, proto := range []string{"2", "3"} { // the first list has no shared connection
 				c := env.dial()
 				c.do("HELLO", proto)
 				list, _ := resp.String([]byte(c.do("CLIENT", "LIST")))
@@ -26,13 +25,14 @@ func TestClientListRefersToHoldfastClients(t *testing.T) {
 					if hasHint {
 						hints++
 					}
-					if !validLine.MatchString(line) || strings.Count(line, "lib-name=") > 1 || hasHint != strings.Contains(line, " name=holdfast ") {
+					if !validLine.MatchString(line) || strings.Count(line, "lib-name=") > 1 || hasHint != strings.Contains(line, " name=holdfast") {
 						t.Errorf("RESP%s: line %q", proto, line)
 					}
 				}
 				if hints == 0 {
 					t.Errorf("RESP%s: no line refers to holdfast clients:\n%s", proto, list)
 				}
+				env.dial().doExpect(pong, "PING")
 			}
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
+	"holdfast/internal/keysample"
 	"holdfast/loglimit"
 	"holdfast/proxy/internal/sys"
 	"holdfast/proxy/internal/tlsio"
@@ -79,6 +80,8 @@ type loop struct {
 	meters  meters
 
 	failingFast []bool // by listener index
+
+	keys *keysample.Sampler // nil unless keys are being sampled
 
 	mu      sync.Mutex // guards the fields below, and keeps wakeFD from being signalled after it is closed
 	tasks   []func(*loop)
@@ -242,6 +245,7 @@ func (l *loop) runTasks() {
 func (l *loop) shutdown() {
 	l.timer.Stop()
 	l.pollTimer.Stop()
+	l.keys = nil
 	for _, backend := range l.backends {
 		backend.cancel()
 	}

@@ -48,6 +48,7 @@ type Proxy struct {
 	maxClients         int64
 	slowLog            slowLog
 	fds                fdAccounting
+	samplingKeys       chan struct{} // full during SampleKeys
 
 	lastClientID    atomic.Uint64 // the most recently assigned client id
 	lastEventID     atomic.Uint64 // id of the last event announced to clients
@@ -149,6 +150,7 @@ func New(cfg *config.Config, group *sentinel.Group, log zerolog.Logger) (*Proxy,
 		log:                log,
 		nodes:              group.Nodes(),
 		tlsLimits:          tlsio.NewLimits(),
+		samplingKeys:       make(chan struct{}, 1),
 		hold:               cfg.Hold,
 		reissueBlocking:    cfg.Failover.ReissueBlocking,
 		releaseOnPromotion: cfg.Failover.Release == config.Promoted,

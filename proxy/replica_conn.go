@@ -165,11 +165,14 @@ func (l *loop) handleReplicaReply(r *replicaConn, in *replyBuffer) bool {
 	case u.streamMode == streamNone && b.session.listener.confirmsReads:
 		l.bufferUnconfirmedRead(b.session, in.take())
 	}
-	large := u.streamMode != streamNone
+	large, first, end := u.streamMode != streamNone, b.answered, in.end
 	u.streamMode = streamNone
 	b.answered++
 	if !large {
 		b.acceptRun(in)
+	}
+	if l.keys != nil && b.session != nil {
+		l.sampleBatch(b, first, in.data[in.start:end], in.data[end:in.end], large)
 	}
 	if b.answered == b.count {
 		l.sendToBatch(b, in.take())

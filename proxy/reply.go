@@ -16,7 +16,7 @@ import (
 // send or close anything, because earlier replies may still be unsent.
 func (l *loop) processReply(u *upstream, frame []byte) bool {
 	s := u.session
-	mode := u.streamMode
+	mode, last := u.streamMode, frame
 	u.streamMode = streamNone
 	switch mode {
 	case streamPush:
@@ -55,6 +55,9 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	}
 	if p == nil || !p.CurrentFullySent() {
 		return l.handleEarlyReply(u, typ, frame)
+	}
+	if l.keys != nil {
+		l.sampleReply(u, last, mode != streamNone)
 	}
 	e := p.Current()
 	if s.auth.access == accessNeedsLogin && typ != '-' && e.Kind != command.Reset && e.Kind != command.Internal {

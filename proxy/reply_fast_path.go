@@ -19,13 +19,24 @@ func (l *loop) popPlain(s *session, in *replyBuffer, reply []byte) bool {
 	if s.backend.master.users != nil && !s.pending.Empty() {
 		l.recordReply(s, reply)
 	}
-	return s.pending.PopPlain(&in.numWrites)
+	if l.keys == nil || s.pending.Empty() {
+		return s.pending.PopPlain(&in.numWrites)
+	}
+	cmd := s.pending.CurrentCommand()
+	plain := s.pending.PopPlain(&in.numWrites)
+	if plain {
+		l.sampleCommand(s, cmd, reply)
+	}
+	return plain
 }
 
 // completeRun is a shortcut for up to limit further replies of a pipeline that is on the fast path. It
 // returns how many it has completed.
 func (l *loop) completeRun(s *session, in *replyBuffer, limit int) (count int) {
 	if s.backend.master.users == nil { // no reply has to be recorded
+		if l.keys != nil {
+			return l.completeSampledRun(s, in, limit)
+		}
 		count, size := s.pending.PopPlainRun(in.data[in.end:], limit, &in.numWrites)
 		in.end += size
 		return count

@@ -154,6 +154,9 @@ func (l *loop) handleRequest(s *session, frame []byte) bool {
 	case mode == partialStreamed:
 		s.pending.ExtendLast(frame, true)
 		s.extendScriptCopy(uint32(s.stats.commands), frame)
+		if l.keys != nil {
+			l.keys.ExtendRequest(s.id, frame, true)
+		}
 		return true
 	case mode == partialDiscarded:
 		return true
@@ -170,6 +173,9 @@ func (l *loop) handlePartial(s *session, partial []byte) {
 	case s.in.partial == partialStreamed:
 		s.pending.ExtendLast(partial, false)
 		s.extendScriptCopy(uint32(s.stats.commands), partial)
+		if l.keys != nil {
+			l.keys.ExtendRequest(s.id, partial, false)
+		}
 	case len(partial) <= maxBufferedCommand && s.in.partial != partialDeferred && !s.exceedsNodeLimit():
 		l.bufferPartial(s, partial)
 	case !s.auth.authenticated:
@@ -220,6 +226,9 @@ func (l *loop) handleLarge(s *session, partial []byte) {
 		s.in.partial = partialDiscarded
 		l.replySynthetic(s, inflight.ReplyUnreplicated)
 	default:
+		if l.keys != nil {
+			l.sampleLargeRequest(s, partial)
+		}
 		s.in.partial = partialStreamed
 		k := command.Plain
 		if stateful || r.Kind == command.Script {

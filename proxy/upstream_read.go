@@ -243,10 +243,14 @@ func (l *loop) handleSessionReply(u *upstream, in *replyBuffer) bool {
 // arrives, unless it is large.
 func (l *loop) handlePartialReply(u *upstream, in *replyBuffer) {
 	partial := in.reply()
+	isSmall := u.streamMode == streamNone && len(partial) <= maxBufferedReply
+	if l.keys != nil && !isSmall {
+		l.samplePartialReply(u, partial)
+	}
 	switch {
 	case u.role == roleSpare:
 		l.onUpstreamLost(u, reasonStrayReply)
-	case u.streamMode == streamNone && len(partial) <= maxBufferedReply:
+	case isSmall:
 		u.in = l.buffers.appendTo(u.in, partial)
 	case u.role == roleReplica:
 		l.streamReplicaReply(u.replica, in)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"holdfast/config"
+	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/proxy/internal/sys"
 	"holdfast/sentinel"
@@ -101,12 +102,18 @@ func (l *loop) limitLog(s *session) {
 		s.pending.DropStreamedBytes()
 	case len(s.pending.Bytes()) <= l.proxy.replayBytes:
 	case s.listener.cfg.Acknowledge == config.AckMaster:
-		s.copyPendingScripts()
-		s.pending.DropSentBytes(nil)
+		l.dropSentBytes(s, nil)
 	default:
-		s.copyPendingScripts()
-		s.pending.DropSentBytes(s.backend.master.server.Table())
+		l.dropSentBytes(s, s.backend.master.server.Table())
 	}
+}
+
+func (l *loop) dropSentBytes(s *session, classify *command.Table) {
+	if l.keys != nil {
+		l.sampleDropped(s)
+	}
+	s.copyPendingScripts()
+	s.pending.DropSentBytes(classify)
 }
 
 // scheduleFlush schedules a shared or replica upstream to be flushed at the end of the round.

@@ -29,7 +29,9 @@ it prints all rows once.`
 
 const examplesTop = `holdfast top
 # Use the whole window for the source hosts:
-holdfast top --by host`
+holdfast top --by host
+# Sample keys for 2 seconds at a time:
+holdfast top --keys`
 
 // topView fetches what one refresh of top shows. It may take a while, and returns early if ctx is done.
 type topView func(ctx context.Context, target string) (topFrame, error)
@@ -47,6 +49,7 @@ type windowSize struct{ columns, rows int }
 // topCommand implements "holdfast top".
 func topCommand(flags *flag.FlagSet) action {
 	asJSON := flags.Bool("json", false, "print JSON instead of text")
+	keys := flags.Bool("keys", false, "show the hottest and the largest keys instead; works only on the machine where holdfast runs")
 	var by string
 	flags.Func("by", "show only the table for this `property`: "+groupingChoices, func(value string) error {
 		if by = value; !slices.Contains(clientload.GroupingNames[:], by) {
@@ -56,6 +59,12 @@ func topCommand(flags *flag.FlagSet) action {
 	})
 	return targetAction(flags, func(ctx context.Context, target, _ string, out streams) int {
 		view := clientsView(by)
+		if *keys && by != "" {
+			out.report(errors.New("--by selects a table of clients, and --keys shows keys instead; use only one of them"))
+			return exitUsage
+		} else if *keys {
+			view = keysView
+		}
 		if !*asJSON && terminalSize(out).rows > 0 {
 			return refreshTop(ctx, target, view, out)
 		}

@@ -55,7 +55,7 @@ func (r Report) Sections(n int) (sections []Section) {
 
 func (row Row) format(by string) Line {
 	line := Line{Value: legible.Line(row.Value), IsPlaceholder: row.Value == "", Cells: []string{
-		fmt.Sprintf("%.0f%%", 100*row.Share), formatRate(row.Commands), formatByteRate(row.BytesIn), formatByteRate(row.BytesOut), formatRate(row.Errors), formatRate(row.Connections),
+		fmt.Sprintf("%.0f%%", 100*row.Share), units.Rate(row.Commands), formatByteRate(row.BytesIn), formatByteRate(row.BytesOut), units.Rate(row.Errors), units.Rate(row.Connections),
 	}}
 	switch {
 	case row.Other:
@@ -64,14 +64,6 @@ func (row Row) format(by string) Line {
 		line.Value = "(no " + by + ")"
 	}
 	return line
-}
-
-// formatRate gives small rates a decimal, so that a rare error is not shown as 0.
-func formatRate(rate float64) string {
-	if 0 < rate && rate < 9.95 {
-		return fmt.Sprintf("%.1f", max(rate, 0.1))
-	}
-	return units.Count(uint64(math.Round(rate)))
 }
 
 func formatByteRate(rate float64) string { return units.Bytes(uint64(math.Round(rate))) }
@@ -108,7 +100,7 @@ func (r Report) WriteText(w io.Writer, columns, rows int) error {
 	}
 	var text strings.Builder
 	for _, line := range lines {
-		text.WriteString(truncate(line, columns) + "\n")
+		text.WriteString(units.Truncate(line, columns) + "\n")
 	}
 	_, err := io.WriteString(w, text.String())
 	return err
@@ -132,23 +124,4 @@ func (r Report) fitSections(rows int) []Section {
 		n--
 	}
 	return r.Sections(n)
-}
-
-// truncate shortens a line to fewer than this many columns, unless that is zero. The last column
-// stays free, because clearing the rest of the line would erase it.
-func truncate(line string, columns int) string {
-	const ellipsis = "..."
-	width, end := 0, 0
-	for i, r := range line {
-		if width+len(ellipsis) < columns {
-			end = i
-		}
-		if width++; r >= 0x1100 { // no earlier character is wide; a later one may be
-			width++
-		}
-	}
-	if columns == 0 || width < columns {
-		return line
-	}
-	return line[:end] + ellipsis[:min(len(ellipsis), columns-1)]
 }

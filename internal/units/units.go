@@ -1,7 +1,9 @@
-// Package units formats counts and amounts of data for people.
+// Package units formats counts and amounts of data for people, and fits lines into a terminal.
 package units
 
 import (
+	"fmt"
+	"math"
 	"strconv"
 	"strings"
 )
@@ -29,4 +31,31 @@ func Bytes(n uint64) string {
 		value, unit = value/(1<<10), unit+1
 	}
 	return strconv.FormatFloat(value, 'f', 1, 64) + " " + "KMGTPE"[unit:unit+1] + "iB"
+}
+
+// Rate gives small rates a decimal, so that a rare error is not shown as 0.
+func Rate(rate float64) string {
+	if 0 < rate && rate < 9.95 {
+		return fmt.Sprintf("%.1f", max(rate, 0.1))
+	}
+	return Count(uint64(math.Round(rate)))
+}
+
+// Truncate shortens a line to fewer than this many columns, unless that is zero. The last column
+// stays free, because clearing the rest of the line would erase it.
+func Truncate(line string, columns int) string {
+	const ellipsis = "..."
+	width, end := 0, 0
+	for i, r := range line {
+		if width+len(ellipsis) < columns {
+			end = i
+		}
+		if width++; r >= 0x1100 { // no earlier character is wide; a later one may be
+			width++
+		}
+	}
+	if columns == 0 || width < columns {
+		return line
+	}
+	return line[:end] + ellipsis[:min(len(ellipsis), columns-1)]
 }

@@ -29,6 +29,7 @@ type endpoint struct {
 	skipRules     []func(c class) string // each returns a reason to skip a class, or ""
 	waitReplicas  int                    // see class.waitReplicas
 	constantReply bool                   // see class.constantReply
+	samplesKeys   bool                   // as for holdfast top --keys
 	isHoldfast    bool                   // reports its allocations in /metrics
 }
 
@@ -38,6 +39,7 @@ const (
 	epShared    = "holdfast-shared"
 	epBefore    = "holdfast-before"
 	epDedicated = "holdfast-dedicated"
+	epKeys      = "holdfast-keys"
 	epReplicas  = "holdfast-replicas"
 	epStrong    = "holdfast-strong"
 	epAck1      = "holdfast-ack1"
@@ -58,6 +60,7 @@ func allEndpoints(binary, beforeBinary, self string) []endpoint {
 		{name: epDirect, skipRules: skipRules{noDistantTLS}},
 		{name: epShared, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), isHoldfast: true},
 		{name: epDedicated, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("dedicated"), skipRules: skipRules{needsTwoFDsPerClient}, isHoldfast: true},
+		{name: epKeys, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared"), skipRules: skipRules{keySamplingClassesOnly}, samplesKeys: true, isHoldfast: true},
 		{name: epReplicas, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas"), skipRules: skipRules{skipReasonWithoutReplicas}, isHoldfast: true},
 		{name: epStrong, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, reads: replicas, consistency: strong"), skipRules: skipRules{skipReasonWithoutReplicas}, isHoldfast: true},
 		{name: epAck1, binary: binary, versionArgs: []string{"version"}, setup: holdfastSetup("shared, acknowledge: 1"), skipRules: skipRules{replicatedWritesOnly}, isHoldfast: true},

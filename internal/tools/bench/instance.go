@@ -57,7 +57,10 @@ func (bed *testbed) startEndpoint(ctx context.Context, e endpoint) (*instance, e
 	if i.proc, err = bed.startProcess(append([]string{e.binary}, args...)); err != nil {
 		return nil, err
 	}
-	if err := i.proc.Await(ctx, i.ping); err != nil {
+	if err = i.proc.Await(ctx, i.ping); err == nil && e.samplesKeys {
+		err = i.keepSamplingKeys()
+	}
+	if err != nil {
 		bed.stopEndpoint(i)
 		return nil, err
 	}

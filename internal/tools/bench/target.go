@@ -71,6 +71,8 @@ var targets = []target{
 	{name: "Redis' own CPU per command", class: "c500", endpoint: epShared, baseline: epDirect, metric: redisCPU, limit: 0.25},
 	{name: cpuPerCommand, class: "c50", endpoint: epShared, baseline: epFloor, metric: proxyCPU, limit: 1.3, stretchGoal: 1.1},
 	{name: cpuPerCommand, class: "c500", endpoint: epShared, baseline: epFloor, metric: proxyCPU, limit: 1.3, stretchGoal: 1.1},
+	{name: cpuPerCommand, class: "c50", endpoint: epKeys, baseline: epShared, metric: proxyCPU, limit: 1.05, stretchGoal: 1.02},
+	{name: cpuPerCommand, class: "p16", endpoint: epKeys, baseline: epShared, metric: proxyCPU, limit: 1.05, stretchGoal: 1.02},
 	{name: "throughput", class: "w50", endpoint: epAck1, baseline: epShared, metric: throughput, atLeast: true, limit: 0.60, loadSensitive: true},
 	{name: "throughput", class: "w500", endpoint: epAck1, baseline: epShared, metric: throughput, atLeast: true, limit: 0.60, loadSensitive: true},
 	{name: "throughput", class: "w50", endpoint: epAck1, baseline: epWait1, metric: throughput, atLeast: true, limit: 3.0, loadSensitive: true},

@@ -500,6 +500,21 @@ func (q *Queue) DropStreamedBytes() {
 	last.size = uint32(n)
 }
 
+// FullySent is like All for the commands that have been written completely.
+func (q *Queue) FullySent() iter.Seq2[*Entry, []byte] {
+	return func(yield func(*Entry, []byte) bool) {
+		end := q.headOff
+		for e, cmd := range q.All() {
+			if end += int(e.size); end > q.sentOff || !yield(e, cmd) {
+				return
+			}
+		}
+	}
+}
+
+// MayDropBytes reports whether DropSentBytes applies to the command.
+func (e *Entry) MayDropBytes() bool { return !e.Kind.Stateful() && !e.Inspect && e.Flags&Retry == 0 }
+
 // DropSentBytes drops the bytes of ordinary commands that have been written, because the log has
 // reached its limit. Those commands can still be answered, but not resent. If classify is not
 // nil, their WriteClass is recorded.
@@ -515,7 +530,7 @@ func (q *Queue) DropSentBytes(classify *command.Table) {
 		cmd := q.log[off : off+int(e.size)]
 		off += int(e.size)
 		if off <= q.sentOff {
-			if !e.Kind.Stateful() && !e.Inspect && e.Flags&Retry == 0 {
+			if e.MayDropBytes() {
 				if classify != nil && e.size > 0 && !e.Has(Large) {
 					e.WriteClass = classify.ClassifyWrite(cmd)
 				}

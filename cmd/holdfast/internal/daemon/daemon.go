@@ -90,8 +90,8 @@ func (srv *server) setUp(ctx context.Context, build health.Build, queue *logQueu
 		Reload: srv.lastReload.get, Nodes: srv.nodeChecks.Nodes, LostLines: queue.totalDropped.Load, Listeners: cfg.Listeners, Config: cfg,
 		Yield: srv.migrator.Yield, Moves: srv.migrator.Stats, Handover: cfg.Handover.Keys(),
 		Clients: p.Clients, Slow: p.SlowCommands, Kill: p.Kill, Load: p.TakeLoad,
-		Switchover: srv.switchover,
-		History:    &srv.history, AwaitsPredecessor: srv.awaitsSummary,
+		Switchover: srv.switchover, SampleKeys: p.SampleKeys,
+		History: &srv.history, AwaitsPredecessor: srv.awaitsSummary,
 		Occupant: func(ctx context.Context) int {
 			st, _ := control.FindRunning(ctx, cfg)
 			return st.PID
