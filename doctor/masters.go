@@ -38,6 +38,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	s.checkRenamedCommands(l, m)
 	s.checkOldServers(l, m.View.Name)
 	s.checkUnlistedOldMaster(l, m)
+	s.checkLostWrites(l, traffic)
 	if n := s.Unreplicated[traffic.Name]; n > 0 {
 		l.add("writes-unreplicated", traffic.Name, "", "master %s: holdfast recently refused %s because the replicas were too far behind (max_unreplicated) or too few (acknowledge); check the replicas and the network to them",
 			traffic.Name, plural.Count(n, "write"))

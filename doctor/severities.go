@@ -63,6 +63,7 @@ var severities = map[ID]Severity{
 	"masterauth-refused":   Warning,
 	"users-differ":         Warning,
 	"data-lost":            Warning,
+	"writes-maybe-lost":    Warning,
 	"lineage-broken":       Warning,
 	"old-master-diverged":  Warning,
 	"old-master-stays":     Warning,

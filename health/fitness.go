@@ -168,11 +168,11 @@ type evaluator struct {
 	addresses []netip.Addr
 	grace     func(downAfter time.Duration) time.Duration
 
-	startedAt     time.Time       // time of the first evaluation; zero before it
-	hasResult     bool            // evaluate has returned a result
-	helplessSince time.Time       // when clients stopped being served; zero while they are served
-	masterIsLocal bool            // all masters were local the last time they were all served
-	losses        map[string]loss // by master
+	startedAt     time.Time             // time of the first evaluation; zero before it
+	hasResult     bool                  // evaluate has returned a result
+	helplessSince time.Time             // when clients stopped being served; zero while they are served
+	masterIsLocal bool                  // all masters were local the last time they were all served
+	losses        map[string]masterLoss // by master
 	lastNotified  vip.Fitness
 }
 

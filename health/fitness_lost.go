@@ -16,8 +16,8 @@ import (
 // without it. Otherwise the address would move to the machine that was the first, or the last, to know.
 const lossSettleTime = 10 * time.Second
 
-// loss is the recent history of one master.
-type loss struct {
+// masterLoss is the recent history of one master.
+type masterLoss struct {
 	since        time.Time // zero unless it is lost
 	ignoredUntil time.Time
 	unmonitored  bool
@@ -25,7 +25,7 @@ type loss struct {
 
 // isUnmonitored reports whether most Sentinels answer that they do not know m, and at most one, which
 // is silent, may still monitor it. That stays so if they stop answering.
-func (l loss) isUnmonitored(m sentinel.MasterStats, sentinels []sentinel.SentinelStats) bool {
+func (l masterLoss) isUnmonitored(m sentinel.MasterStats, sentinels []sentinel.SentinelStats) bool {
 	return m.SightedSentinels == 0 && m.KnownSentinels <= 1 &&
 		(l.unmonitored || 2*countReports(m, sentinels, func(r sentinel.Report) bool { return !r.Known }) > len(sentinels))
 }
@@ -50,7 +50,7 @@ func countReports(m sentinel.MasterStats, sentinels []sentinel.SentinelStats, ma
 // to take the addresses from another. If all are lost, none is left out.
 func (e *evaluator) withoutLost(now time.Time, masters []sentinel.MasterStats, sentinels []sentinel.SentinelStats) (forStanding, forTakeover []sentinel.MasterStats) {
 	if e.losses == nil {
-		e.losses = make(map[string]loss)
+		e.losses = make(map[string]masterLoss)
 	}
 	for _, m := range masters {
 		l := e.losses[m.View.Name]

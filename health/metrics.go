@@ -52,6 +52,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	for _, m := range proxyStats.Masters {
 		out.commands(withDeprecatedHolds(m))
 		out.connections(m)
+		out.verdicts(m)
 	}
 	sentinelStats := withoutStale(snap.Sentinel)
 	for _, m := range sentinelStats.Masters {
@@ -308,7 +309,7 @@ func (out metricSink) failovers(m sentinel.MasterStats) {
 	out.counter("demotions_total", "Old masters that holdfast turned into replicas (failover.demote_old_master).", m.Demotions, labels...)
 	out.counter("demotion_failures_total", "Attempts to turn an old master into a replica that failed or were skipped as unsafe.", m.Undemoted, labels...)
 	out.counter("lineage_breaks_total", "New masters whose data set does not continue the previous master's replication history.", m.Severed, labels...)
-	out.counter("failover_lost_bytes_total", "Lower bound on the bytes of the replication stream lost in failovers: written by the old master but missing on the new one.", m.LostBytes, labels...)
+	out.counter("failover_lost_bytes_total", "Lower bound on the bytes of the replication stream that new masters lacked. It includes Sentinel's messages, so it can grow although no write was lost.", m.LostBytes, labels...)
 	out.counter("master_data_losses_total", "Restarts of the master with an older or empty data set.", m.Losses, labels...)
 	if len(m.Failovers) == 0 {
 		return

@@ -23,7 +23,7 @@ var pageTemplate = template.Must(template.New("page").Funcs(template.FuncMap{
 	"listenerState": listenerState, "routerClass": routerClass, "formatAddresses": formatAddresses, "formatLease": formatLease, "formatPeer": formatPeer, "replicaState": replicaState, "formatLag": formatLag, "formatCounts": func(counts map[string]uint64) string { return orDash(legible.Counts(counts)) },
 	"formatClients": formatClients, "formatListener": formatListener, "plural": formatCountOf[int], "formatReadCount": Master.formatReadCount,
 	"replicaClass": replicaClass, "staleReplicasNote": Master.staleReplicasNote, "formatSilence": formatSilence,
-	"formatLastRequest": formatLastRequest, "eventClass": eventClass,
+	"formatLastRequest": formatLastRequest, "eventClass": eventClass, "unlistedVerdicts": unlistedVerdicts,
 	"formatCommands": func(n uint64) string { return formatCountOf(n, "command") },
 	"formatAmount":   formatAmount, "warnThreshold": func(b proxy.Bound) int64 { return b.Limit * 4 / 5 },
 	"underscoresToSpaces": func(name string) string { return strings.ReplaceAll(name, "_", " ") },

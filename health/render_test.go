@@ -260,7 +260,7 @@ func TestReloadRelaysAndDataLossAreShown(t *testing.T) {
 	st := statusAtNoon(f)
 	st.Reload.Stayed, st.Reload.Failed = 4, noon.Add(-time.Minute)
 	checkTextAndPage(t, st, "process 4711 took over 1h0m ago with 12 clients (4 stayed with the old process)", "the last reload failed 1m0s ago",
-		"process 41 relays 2 clients; process 42 relays 3 clients", "lost at least 1.5 KiB")
+		"process 41 relays 2 clients; process 42 relays 3 clients", "the new master lacks at least 1.5 KiB of writes and Sentinel messages")
 }
 
 func TestCountsOfOneAreSingular(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"holdfast/doctor"
+	"holdfast/internal/loss"
 	"holdfast/internal/replicalimit"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -63,6 +64,7 @@ type Master struct {
 	Restarts  uint64             `json:"restarts"`          // restarts of the master without a failover
 	Losses    uint64             `json:"losses"`            // restarts that came back with an older or empty data set
 	Failovers []Failover         `json:"failovers"`
+	Verdicts  []loss.Verdict     `json:"verdicts"` // on lost writes, for the last 50 failovers and restarts of the master, oldest first
 
 	Silent    bool           `json:"silent"`              // true if the node did not reply to the last role probe
 	LastReply time.Time      `json:"last_reply,omitzero"` // when the node last replied to a role probe
@@ -94,7 +96,8 @@ type Failover struct {
 	Began   time.Time             `json:"began"`
 	Held    float64               `json:"held"` // seconds without a served master
 	Steps   []Step                `json:"steps"`
-	Lost    int64                 `json:"lost_bytes,omitempty"` // lower bound on the bytes written by the old master that the new one lacks
+	Lost    int64                 `json:"lost_bytes,omitempty"` // lower bound on the bytes of the old master's replication stream that the new one lacks, including Sentinel's messages
+	Verdict *loss.Verdict         `json:"verdict,omitempty"`    // whether acknowledged writes were lost, once that is known
 	Clients *proxy.FailoverReport `json:"clients,omitempty"`    // effect of the failover on clients, once it is known
 }
 
@@ -118,6 +121,7 @@ func (s *Server) status() *Status {
 	st.Certificates, st.Reload = nonNil(sentinelStats.Certificates), s.sources.reload()
 	for i, traffic := range proxyStats.Masters {
 		m := masterStatus(now, sentinelStats, withDeprecatedHolds(traffic))
+		m.addVerdicts(traffic.Verdicts)
 		m.Latency = s.statsHistory.latency(i)
 		st.Masters = append(st.Masters, m)
 	}

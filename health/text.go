@@ -132,6 +132,12 @@ func sanitizeArgs(args []any, sanitize func(string) string) {
 
 // writeFailovers lists the master's failovers, most recent first.
 func (m Master) writeFailovers(printf func(string, ...any)) {
+	for i, v := range unlistedVerdicts(m) {
+		if i == 0 {
+			printf("\nrecent changes of %s without an outage", m.Name)
+		}
+		printf("  %s  %s: %s", v.At.Format("2006-01-02 15:04:05"), v.Event(), v)
+	}
 	if len(m.Failovers) == 0 {
 		return
 	}
@@ -156,14 +162,6 @@ func (f Failover) Route() string {
 		return f.From + " came back"
 	}
 	return fmt.Sprintf("%s -> %s (epoch %d)", f.From, f.To, f.Epoch)
-}
-
-// Loss describes the writes lost in the failover, or returns "" if none are known.
-func (f Failover) Loss() string {
-	if f.Lost <= 0 {
-		return ""
-	}
-	return "lost at least " + formatBytes(uint64(f.Lost)) + " of writes"
 }
 
 // Process describes the serving process, its reloads, and any old processes that relay clients to

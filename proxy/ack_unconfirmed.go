@@ -134,7 +134,7 @@ func (l *loop) releaseSessionReplies(s *session, confirmed func(*unconfirmedWrit
 		remaining.buf = remaining.buf[w.replyLen+w.trailingLen:]
 	}
 	if numConfirmed > 0 {
-		s.backend.writes.AddConfirmed(numConfirmed, s.ackTracker().confirmedOffset, l.now.Sub(clockOffset))
+		s.backend.writes.AddConfirmed(numConfirmed, s.ackTracker().confirmedOffset, time.Duration(l.now))
 	}
 	l.outputBytes -= q.size() - remaining.size()
 	l.writeOrBuffer(s, out)

@@ -113,7 +113,7 @@ func newLoop(p *Proxy) (*loop, error) {
 			usersWithoutTable: map[string]bool{}, pinWritesUsers: map[string]bool{}, lastEntryDenied: map[string]instant{}, priority: &priorityReconnect{}}
 		backend.loop = l
 		backend.silence.anyAskedAt = &m.askedAt
-		backend.writes = m.ledger.NewCounter(clockStart)
+		backend.writes = m.ledger.NewCounter(instant(0).Time())
 		backend.cutWrites(backend.view)
 		backend.recordMaster(backend.view, 0)
 		backend.applyViewToReplicas()

@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"time"
+
 	"github.com/rs/zerolog"
 
 	"holdfast/config"
@@ -62,7 +64,7 @@ func (l *loop) countWritesOfReply(u *upstream, e *inflight.Entry, frame []byte) 
 // countWrites counts acknowledged writes that no replica has confirmed.
 func (l *loop) countWrites(backend *backend, n int) {
 	if n > 0 {
-		backend.writes.Add(n, l.now.Sub(clockOffset))
+		backend.writes.Add(n, time.Duration(l.now))
 	}
 }
 

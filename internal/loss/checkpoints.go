@@ -43,10 +43,12 @@ func (all *checkpoints) add(c checkpoint) {
 	*all = append(*all, c)
 }
 
-// lastWithin returns the last checkpoint whose writes a master with this history has.
-func (all checkpoints) lastWithin(h nodeinfo.History) (c checkpoint, found bool) {
-	for _, c := range slices.Backward(all) {
+// rewindTo returns the last checkpoint whose writes a master with this history has, and drops the later
+// ones. They may leave out writes that were lost before and that this master has.
+func (all *checkpoints) rewindTo(h nodeinfo.History) (c checkpoint, found bool) {
+	for i, c := range slices.Backward(*all) {
 		if c.stream == h.ID || c.stream == h.PrevID && c.offset <= h.PrevOffset {
+			*all = (*all)[:i+1]
 			return c, true
 		}
 	}

@@ -161,7 +161,7 @@ func (l *Ledger) Serve(view, failover uint64, addr string, s Sample) {
 // compare finds the last checkpoint that a new master has, or the reason why there is none.
 func (l *Ledger) compare(p *pendingVerdict, info nodeinfo.Info) {
 	h, old := info.History, l.state.Master
-	if c, found := l.checkpoints.lastWithin(h); found {
+	if c, found := l.checkpoints.rewindTo(h); found {
 		if p.from = c; c.stream == h.PrevID && !c.at.Before(l.servedSince) {
 			p.keptOffset = h.PrevOffset
 		}

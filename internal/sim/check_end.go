@@ -98,6 +98,7 @@ func (w *world) checkHistory() {
 		}
 	}
 	w.checkLosses()
+	w.checkLossVerdicts()
 	if len(w.result.Violations) == 0 { // the search for an order that does not exist can take very long
 		w.checkLinearizable()
 	}

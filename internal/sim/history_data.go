@@ -37,6 +37,7 @@ type nodeState struct {
 	at         time.Duration
 	data       redismodel.History
 	running    bool
+	runID      string
 	follows    *node // nil for a master
 	startedAt  time.Duration
 	roleSince  time.Duration // when it last became a master or a replica
@@ -47,7 +48,7 @@ type nodeState struct {
 func (w *world) recordData() {
 	w.dataHistory = dataHistory{tenures: []*tenure{{node: w.master(), start: w.net.Now()}}, cuts: map[route]intervals{}, limited: map[string][]*command{}}
 	for _, n := range w.nodes {
-		n.states = []nodeState{{data: n.History(), running: true, follows: w.nodeAt(n.MasterAddr())}}
+		n.states = []nodeState{{data: n.History(), running: true, runID: n.RunID(), follows: w.nodeAt(n.MasterAddr())}}
 		n.OnChange = func() { w.recordState(n) }
 	}
 	w.recordTenure()
@@ -58,6 +59,7 @@ func (w *world) recordState(n *node) {
 	last := n.state()
 	s := last
 	s.at, s.data, s.running, s.follows, s.startedAt = w.net.Now(), n.History(), n.Running(), w.nodeAt(n.MasterAddr()), n.StartedAt()
+	s.runID = n.RunID()
 	if (s.follows == nil) != (last.follows == nil) {
 		s.roleSince, s.byHoldfast = s.at, n.reconfiguredAt > 0 && s.at-n.reconfiguredAt < eventDelay
 	}

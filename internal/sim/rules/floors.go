@@ -7,6 +7,8 @@ var Floors = []Floor{
 	{"writes that were kept", 80, "writes"},
 	{"confirmed writes", 10, "writes"},
 	{"writes refused by max_unreplicated", 20, ""},
+	{"loss verdicts of none", 60, "loss verdicts"},
+	{"loss verdicts with a bound on lost writes", 50, ""},
 	{"WAITs checked", 200, ""},
 	{"switchovers checked for full copies", 20, ""},
 	{"strong replica reads checked for linearizability", 500, ""},

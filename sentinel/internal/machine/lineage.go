@@ -174,7 +174,7 @@ func (m *Machine) checkNewMasterLineage(p Probe) {
 	if lost := history.MissingBytes(last.history(), last.Offset); lost > 0 {
 		m.lineage.LostBytes += uint64(lost)
 		m.outage.Lost = lost
-		m.queueLog(levelWarn, "lineage", "writes were lost in the failover: the new master %s is missing at least %s written on %s", p.Addr, plural.Count(lost, "byte"), last.Address)
+		m.queueLog(levelInfo, "lineage", "the new master %s lacks at least %s of writes and Sentinel messages from %s", p.Addr, plural.Count(lost, "byte"), last.Address)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"unicode/utf8"
 
 	"holdfast/health"
+	"holdfast/internal/loss"
 	"holdfast/legible"
 	"holdfast/proxy"
 	"holdfast/sentinel"
@@ -78,6 +79,7 @@ type masterState struct {
 	Lineage sentinel.Lineage `json:"Lineage,omitzero"`
 	Cursors proxy.Cursors    `json:"Cursors,omitzero"`
 	Clocks  proxy.Clocks     `json:"Clocks,omitzero"`
+	Loss    loss.State       `json:"Loss,omitzero"`
 	Scripts []proxy.Script   `json:"Scripts,omitempty"` // all scripts; msgScripts has those that 8f31a87 can keep
 
 	// What the sender lacks too, so that the successor need not wait for it. Without these fields

@@ -33,7 +33,7 @@ func (srv *server) masterStates(stats sentinel.Stats) map[string]masterState {
 	group, p := srv.group, srv.proxy
 	states, choices := map[string]masterState{}, group.Choices()
 	for name, lineage := range group.Lineages() {
-		states[name] = masterState{Choice: choices[name], Lineage: lineage}
+		states[name] = masterState{Choice: choices[name], Lineage: lineage, Loss: group.Tracker(name).Ledger().State()}
 	}
 	for name, cursors := range p.Cursors() { // the replicas of a master are listed under a separate name
 		state := states[name]
@@ -124,6 +124,9 @@ func (srv *server) applyInheritedState(ctx context.Context) error {
 	choices, lineages, cursors := map[string]sentinel.Choice{}, map[string]sentinel.Lineage{}, map[string]proxy.Cursors{}
 	for name, m := range prev.masters {
 		choices[name], lineages[name], cursors[name] = m.Choice, m.Lineage, m.Cursors
+		if t := srv.group.Tracker(name); t != nil {
+			t.Ledger().Inherit(m.Loss)
+		}
 		p.InheritClocks(map[string]proxy.Clocks{name: m.Clocks})
 		p.ImportScripts(map[string][]proxy.Script{name: m.Scripts})
 		m.Scripts = nil // they may be large
