@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast/durations"
+	"holdfast/internal/peak"
 	"holdfast/proxy"
 )
 
@@ -30,18 +31,44 @@ type sample struct {
 }
 
 // latencyCounts is the latency distribution of one master's commands, end to end and at the node.
-type latencyCounts struct{ total, node durations.Counts }
+type latencyCounts struct {
+	total, node distribution
+	peaks       []peak.Latency // only in a cumulative sample
+}
+
+// distribution is a histogram and, except in a cumulative sample, its largest duration.
+type distribution struct {
+	durations.Counts
+	largest peak.Largest
+}
+
+func (d *distribution) merge(other distribution) {
+	d.Counts.Merge(other.Counts)
+	d.largest = max(d.largest, other.largest)
+}
+
+func (d distribution) percentile(q float64) time.Duration { return d.largest.Cap(d.Quantile(q)) }
+
+// sub returns the difference between two cumulative counts.
+func (c latencyCounts) sub(earlier latencyCounts) (d latencyCounts) {
+	d.total.Counts, d.node.Counts = c.total.Since(earlier.total.Counts), c.node.Since(earlier.node.Counts)
+	for loop, peaks := range c.peaks {
+		d.total.largest = max(d.total.largest, peaks.Total.Since(earlier.peaks[loop].Total))
+		d.node.largest = max(d.node.largest, peaks.Node.Since(earlier.peaks[loop].Node))
+	}
+	return d
+}
 
 // sub returns the difference between two cumulative samples.
 func (s sample) sub(earlier sample) sample {
 	d := sample{answered: s.answered - earlier.answered, bytes: s.bytes - earlier.bytes, waiting: s.waiting}
-	var total durations.Counts
+	var total distribution
 	for i, counts := range s.latencies {
-		counts = latencyCounts{counts.total.Since(earlier.latencies[i].total), counts.node.Since(earlier.latencies[i].node)}
+		counts = counts.sub(earlier.latencies[i])
 		d.latencies = append(d.latencies, counts)
-		total.Merge(counts.total)
+		total.merge(counts.total)
 	}
-	d.p99 = total.Quantile(0.99)
+	d.p99 = total.percentile(0.99)
 	return d
 }
 
@@ -74,7 +101,7 @@ func cumulativeSample(st proxy.Stats) (total sample) {
 		total.answered += s.Answered
 		total.bytes += s.BytesIn + s.BytesOut
 		total.waiting += s.Waiting
-		total.latencies = append(total.latencies, latencyCounts{s.Whole, s.Node})
+		total.latencies = append(total.latencies, latencyCounts{distribution{Counts: s.Whole}, distribution{Counts: s.Node}, s.Peaks})
 	}
 	return total
 }
@@ -110,13 +137,13 @@ func (h *history) latency(master int) Latency {
 	var sum latencyCounts
 	for _, s := range h.samples {
 		if s.latencies != nil {
-			sum.total.Merge(s.latencies[master].total)
-			sum.node.Merge(s.latencies[master].node)
+			sum.total.merge(s.latencies[master].total)
+			sum.node.merge(s.latencies[master].node)
 		}
 	}
 	return Latency{
-		Commands: sum.total.Count, Half: sum.total.Quantile(0.5).Seconds(), Most: sum.total.Quantile(0.99).Seconds(),
-		NodeHalf: sum.node.Quantile(0.5).Seconds(), NodeMost: sum.node.Quantile(0.99).Seconds(),
+		Commands: sum.total.Count, Half: sum.total.percentile(0.5).Seconds(), Most: sum.total.percentile(0.99).Seconds(),
+		NodeHalf: sum.node.percentile(0.5).Seconds(), NodeMost: sum.node.percentile(0.99).Seconds(),
 	}
 }
 

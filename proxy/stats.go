@@ -10,6 +10,7 @@ import (
 	"holdfast/config"
 	"holdfast/durations"
 	"holdfast/internal/loss"
+	"holdfast/internal/peak"
 	"holdfast/proxy/command"
 )
 
@@ -149,7 +150,7 @@ func (l *loop) publishStats() {
 			l.usage.outputBytes.Store(int64(l.outputBytes))
 			l.usage.retainedBytes.Store(int64(l.retainedBytes))
 			for _, backend := range l.backends {
-				backend.publishedLatency.Store(new(backend.latency))
+				backend.publishedLatency.Store(backend.latency.snapshot())
 				backend.commands.publish()
 			}
 			for _, t := range l.traffic {
@@ -258,6 +259,8 @@ type Counters struct {
 	Unconfirmed     uint64            `json:"unconfirmed"`      // writes that were executed but not acknowledged by enough replicas in time
 	Unexpected      uint64            `json:"unexpected_reply"` // replies that belong to no command; should always be 0
 
+	Peaks []peak.Latency `json:"-"` // the largest samples of Whole and Node, by event loop
+
 	// Deprecated: use Held.Count, in JSON held.count.
 	Holds uint64 `json:"holds"`
 	// Deprecated: use Held.Seconds, in JSON held.seconds.
@@ -304,11 +307,13 @@ func (p *Proxy) Stats() Stats {
 // counters returns the sum of all loops' counters for one master.
 func (p *Proxy) counters(m *master) Counters {
 	c := Counters{Refused: map[string]uint64{}, Failed: map[string]uint64{}, Closed: map[string]uint64{}, Pins: map[string]uint64{}, Pinned: map[string]int{}}
-	for _, l := range p.loops {
+	c.Peaks = make([]peak.Latency, len(p.loops))
+	for i, l := range p.loops {
 		c.addFrom(&l.backends[m.index].counters)
 		if latency := l.backends[m.index].publishedLatency.Load(); latency != nil {
 			c.Whole.Merge(latency.total)
 			c.Node.Merge(latency.node)
+			c.Peaks[i] = latency.peaks
 		}
 	}
 	completed := c.Answered + c.Cut + c.HandedOver

@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"holdfast/durations"
+	"holdfast/internal/peak"
 	"holdfast/proxy/command"
 	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
@@ -19,6 +21,8 @@ type CommandStats struct {
 	Latency durations.Counts `json:"took"`   // latency of sampled commands, from their arrival until the reply was sent to the client
 	P50     float64          `json:"p50"`    // median of that latency in seconds; 0 without samples
 	P99     float64          `json:"p99"`    // its 99th percentile
+
+	largest peak.Largest
 }
 
 // commandCounters are one loop's statistics by command name for one master. As with
@@ -32,6 +36,7 @@ type commandCounters struct {
 type commandCounter struct {
 	calls, errors uint64
 	latency       *durations.Counts // nil until the first sample
+	largest       peak.Largest
 }
 
 func (c *commandCounters) of(id command.ID) *commandCounter {
@@ -41,12 +46,13 @@ func (c *commandCounters) of(id command.ID) *commandCounter {
 	return &c.byID[id]
 }
 
-func (c *commandCounters) latencyOf(id command.ID) *durations.Counts {
+func (c *commandCounters) addLatency(id command.ID, took time.Duration) {
 	counter := c.of(id)
 	if counter.latency == nil {
 		counter.latency = &durations.Counts{}
 	}
-	return counter.latency
+	counter.latency.Add(took)
+	counter.largest.Add(took)
 }
 
 // pick returns a pseudo-random number in [0, n). A plain rotation could always pick the same
@@ -62,7 +68,7 @@ func (c *commandCounters) publish() {
 		if counter == (commandCounter{}) {
 			continue
 		}
-		stats := CommandStats{Name: command.ID(id).String(), Calls: counter.calls, Errors: counter.errors}
+		stats := CommandStats{Name: command.ID(id).String(), Calls: counter.calls, Errors: counter.errors, largest: counter.largest}
 		if counter.latency != nil {
 			stats.Latency = *counter.latency
 		}
@@ -130,10 +136,11 @@ func (p *Proxy) commandStats(m *master) []CommandStats {
 			all[i].Calls += c.Calls
 			all[i].Errors += c.Errors
 			all[i].Latency.Merge(c.Latency)
+			all[i].largest = max(all[i].largest, c.largest)
 		}
 	}
 	for i, c := range all {
-		all[i].P50, all[i].P99 = c.Latency.Quantile(0.5).Seconds(), c.Latency.Quantile(0.99).Seconds()
+		all[i].P50, all[i].P99 = c.largest.Cap(c.Latency.Quantile(0.5)).Seconds(), c.largest.Cap(c.Latency.Quantile(0.99)).Seconds()
 	}
 	slices.SortFunc(all, func(a, b CommandStats) int {
 		return cmp.Or(cmp.Compare(b.Calls, a.Calls), cmp.Compare(a.Name, b.Name))

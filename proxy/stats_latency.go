@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"holdfast/durations"
+	"holdfast/internal/peak"
 	"holdfast/proxy/command"
 )
 
@@ -29,7 +30,14 @@ type stopwatch struct {
 const notChosen command.ID = command.MaxIDs
 
 // latencyStats is the latency of the timed commands, in total and at the nodes.
-type latencyStats struct{ total, node durations.Counts }
+type latencyStats struct {
+	total, node durations.Counts
+	peaks       peak.Latency
+}
+
+func (s *latencyStats) snapshot() *latencyStats {
+	return &latencyStats{s.total, s.node, peak.Latency{Total: s.peaks.Total.Snapshot(), Node: s.peaks.Node.Snapshot()}}
+}
 
 // nowMicros returns the time of the current round in microseconds.
 func (l *loop) nowMicros() uint32 { return uint32(l.now / instant(time.Microsecond)) }
@@ -105,10 +113,12 @@ func (l *loop) stopStopwatch(s *session) {
 	}
 	took := time.Duration(now-sw.startedAt) * time.Microsecond
 	s.backend.latency.total.Add(took)
-	s.backend.commands.latencyOf(s.timedCommand).Add(took)
+	s.backend.latency.peaks.Total.Add(took)
+	s.backend.commands.addLatency(s.timedCommand, took)
 	if sw.sentAt != 0 {
 		atNode := time.Duration(now-sw.sentAt) * time.Microsecond
 		s.backend.latency.node.Add(atNode)
+		s.backend.latency.peaks.Node.Add(atNode)
 		if s.batch == nil {
 			s.backend.silence.recordRoundTrip(atNode)
 		}
