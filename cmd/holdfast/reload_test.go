@@ -346,3 +346,23 @@ func TestReloadKeepsMaxUnreplicatedClock(t *testing.T) {
 		t.Errorf("got %q, %v; want -NOREPLICAS", frame, err)
 	}
 }
+
+// handover.linger is only for clients that cannot be handed over. These are more than the first batch.
+func TestReloadWithoutLingerHandsOverAllClients(t *testing.T) {
+	p := newProcess(t, startCluster(t, redistest.Options{}), "handover: {linger: 0s}\n")
+	p.editConfig(t, func(s string) string { return strings.Replace(s, "max_clients: 100", "max_clients: 100, loops: 1", 1) })
+	p.start(t, nil)
+	p.awaitReadyz(t, http.StatusOK, "ready")
+	var clients [90]*client
+	for i := range clients {
+		clients[i] = p.dial(t)
+		clients[i].expect(t, "PING", "+PONG")
+	}
+	p.reload(t)
+	for _, c := range clients {
+		c.expect(t, "PING", "+PONG")
+	}
+	if r := p.status(t).Reload; r.TookOver.IsZero() || r.Clients != len(clients) {
+		t.Errorf("reload = %+v, want %d clients handed over", r, len(clients))
+	}
+}

@@ -345,11 +345,12 @@ func (lc *lifecycle) handOverClients(ctx context.Context, s *successor, handedOv
 	reported, relaying := false, false
 	lingerCtx, cancel := context.WithTimeout(ctx, time.Duration(lc.cfg.Handover.Linger))
 	defer cancel()
-	for lingerCtx.Err() == nil {
+	// The first round and its summary do not depend on handover.linger, which may be 0.
+	for roundCtx := ctx; roundCtx.Err() == nil; roundCtx = lingerCtx {
 		adoptionFinished := !lc.adopting.Load() // checked first, so that this pass includes the last adopted clients
 		for needsAnotherPass := true; needsAnotherPass && s.err == nil; {
 			// With thousands of clients, a single one-second pass may not be enough.
-			passCtx, cancelPass := context.WithTimeout(lingerCtx, time.Second)
+			passCtx, cancelPass := context.WithTimeout(roundCtx, time.Second)
 			batch := lc.proxy.HandOver(passCtx, s.transferClients)
 			handedOver.Add(batch)
 			needsAnotherPass = batch.Clients > 0 && passCtx.Err() != nil
