@@ -110,11 +110,13 @@ func eventClass(e eventlog.Event) string {
 	return "odd"
 }
 
-// RecentCounts returns the up-to-date counts behind the troubles about past events, for a successor.
-func (s *Server) RecentCounts() map[string]recent.Increase {
+// Past returns the up-to-date history, and the counts behind the troubles about past events, for a
+// successor.
+func (s *Server) Past() (eventlog.State, map[string]recent.Increase) {
+	s.events()
 	s.withRecentCounts(s.snapshot())
-	return s.recentCounts.Export(time.Now())
+	return s.sources.History.Export(), s.recentCounts.Export(time.Now())
 }
 
-// InheritRecentCounts sets the RecentCounts of the predecessor.
+// InheritRecentCounts sets the counts in the Past of the predecessor.
 func (s *Server) InheritRecentCounts(all map[string]recent.Increase) { s.recentCounts.Inherit(all) }

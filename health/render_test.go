@@ -127,6 +127,7 @@ func TestPageEscapesUntrustedText(t *testing.T) {
 	f := healthyFixture()
 	f.master().View.State = sentinel.Doubt
 	f.master().Reason = `<script>alert("x")</script>`
+	f.master().Failovers[0].Why = f.master().Reason // also in the history
 	code, body := f.get(t, "/")
 	if code != 200 || strings.Contains(body, "<script>alert") || !strings.Contains(body, "&lt;script&gt;") {
 		t.Errorf("%d %s", code, body)

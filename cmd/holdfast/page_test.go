@@ -97,6 +97,8 @@ func TestPageUpdatesLiveInABrowser(t *testing.T) {
 	b.awaitText("50 held")
 	b.awaitText("none waiting")
 	wantTableUnchanged()
+	b.await(`/failover\s+master Orders-eu: .* -> .*\n.*lost/.test(document.querySelector(".history").innerText)`)
+	b.await(`document.querySelector(".history").innerText.includes("[sentinels-missing]")`)
 	b.screenshot("after")
 
 	b.do("Log.disable", nil, nil) // connection errors are expected from here on

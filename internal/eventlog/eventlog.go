@@ -45,6 +45,8 @@ type Event struct {
 	Held     float64 `json:"held,omitempty"` // seconds without a served master
 
 	Verdict *loss.Verdict `json:"verdict,omitempty"` // on the writes that a failover or restart has lost
+
+	inherited bool // from a predecessor
 }
 
 // Each kind has its own limit, so that frequent events do not displace rare ones.
@@ -77,6 +79,12 @@ func (e Event) isSameAs(other Event) bool {
 	return e.At.Equal(other.At) || e.Failover != 0 && e.At.Sub(other.At).Abs() < 5*time.Second
 }
 
+// repeatsRestart reports whether e is a restart that a predecessor has seen too. Each process notices
+// it with its next probe, and there is no number unless it interrupted the service.
+func (e Event) repeatsRestart(other Event) bool {
+	return e.Kind == Restart && other.Kind == Restart && !e.inherited && other.inherited && e.subject() == other.subject() && e.At.Sub(other.At).Abs() < 2*time.Second
+}
+
 // bounded returns e with texts that are safe to print, and have at most legible.MaxLineBytes.
 func (e Event) bounded() Event {
 	for _, text := range []*string{&e.Text, &e.Master, &e.About, &e.From, &e.To} {
@@ -103,8 +111,12 @@ func (l *Log) add(e Event) {
 	e = e.bounded()
 	e.At = e.At.Round(0) // inherited times have no monotonic reading, and all must be comparable
 	if i := slices.IndexFunc(l.events, e.isSameAs); i >= 0 {
-		e.At, e.Verdict = l.events[i].At, cmp.Or(e.Verdict, l.events[i].Verdict)
-		l.events[i] = e
+		old := &l.events[i]
+		e.At, e.Verdict, e.inherited = old.At, cmp.Or(e.Verdict, old.Verdict), old.inherited
+		*old = e
+		return
+	}
+	if slices.ContainsFunc(l.events, e.repeatsRestart) {
 		return
 	}
 	i := len(l.events)

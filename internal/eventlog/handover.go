@@ -23,6 +23,7 @@ func (l *Log) Inherit(s State) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range s.Events {
+		e.inherited = true
 		l.add(e)
 	}
 	if !l.firstObserved.IsZero() {

@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast/internal/eventlog"
 	"holdfast/internal/testkit/pki"
 	"holdfast/internal/testkit/respclient"
 	"holdfast/proxy"
@@ -229,6 +230,8 @@ func TestYieldWithoutMigration(t *testing.T) {
 	if n := env.app.connectionCount(); n != connections+2 {
 		t.Errorf("the application reconnected %d times, want 2", n-connections)
 	}
+	n1.checkListedMoves(eventlog.AddressTaken, eventlog.AddressReleased, eventlog.AddressTaken)
+	n2.checkListedMoves(eventlog.AddressTaken, eventlog.AddressReleased)
 }
 
 // yieldNotBegun matches the errors that come before a node touches the address or a client: the other

@@ -14,6 +14,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"holdfast/internal/eventlog"
 	"holdfast/internal/testkit/lan"
 	"holdfast/vip"
 )
@@ -109,6 +110,7 @@ func TestRedisDiesProxyLives(t *testing.T) {
 	env.app.awaitProgress()
 
 	env.checkAddressMoves(start, 0)
+	n1.checkListedMoves(eventlog.AddressTaken)
 	env.owners.Await(t, "n1")
 	if n := env.app.connectionCount(); n != connections {
 		t.Errorf("the application reconnected %d times, want 0", n-connections)

@@ -31,7 +31,8 @@ type past struct {
 const processKey = ""
 
 func (srv *server) exportPast() *past {
-	return &past{srv.history.Export(), srv.health.RecentCounts(), srv.group.FailoverRecords(), srv.proxy.Past()}
+	history, counts := srv.health.Past()
+	return &past{history, counts, srv.group.FailoverRecords(), srv.proxy.Past()}
 }
 
 // inheritPast applies the past in msgMasterStates. p may be nil.
@@ -70,9 +71,9 @@ func (srv *server) awaitsSummary() bool {
 // recordingStart returns a function that lists the start of this process in the history, and then
 // calls next. Only its first call has an effect.
 func (srv *server) recordingStart(build health.Build, next func()) func() {
-	e := eventlog.Event{Kind: eventlog.Start, Text: fmt.Sprintf("process %d (%s) started", os.Getpid(), build.Version)}
+	e := eventlog.Event{Kind: eventlog.Start, Text: fmt.Sprintf("process %d started, with version %s", os.Getpid(), build.Version)}
 	if srv.predecessor != nil {
-		e = eventlog.Event{Kind: eventlog.Reload, Text: fmt.Sprintf("process %d (%s) took over from process %d", os.Getpid(), build.Version, os.Getppid())}
+		e = eventlog.Event{Kind: eventlog.Reload, Text: fmt.Sprintf("process %d took over from process %d, with version %s", os.Getpid(), os.Getppid(), build.Version)}
 	}
 	return sync.OnceFunc(func() {
 		e.At = time.Now()
