@@ -45,7 +45,7 @@ func (c collector) Collect(ch chan<- prometheus.Metric) {
 	out.gauge("build_info", "Version, commit and Go version of the holdfast binary, as labels. Always 1.", 1,
 		"version", c.build.Version, "commit", c.build.Commit, "go", c.build.Go)
 	snap := c.snapshot()
-	out.troubles(snap.Troubles())
+	out.troubles(c.withRecentCounts(snap).Troubles())
 	out.counter("log_lines_dropped_total", "Log lines dropped because stderr was not read fast enough.", c.sources.lostLines())
 	proxyStats := snap.Proxy
 	out.listeners(proxyStats)

@@ -1,7 +1,11 @@
 package health
 
 import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -32,7 +36,7 @@ func TestTroublesAboutPastEventsEnd(t *testing.T) {
 		"writes-unreplicated": {func(f *fixture, _ time.Time) { f.proxy.Masters[0].Refused["unreplicated"]++ }, ""},
 	} {
 		t.Run(string(id), func(t *testing.T) {
-			f, now := healthyFixture(), time.Now()
+			f, now := healthyFixture(), time.Now().Add(-time.Hour)
 			s := f.server()
 			expect := func(after time.Duration, want bool) {
 				t.Helper()
@@ -50,6 +54,17 @@ func TestTroublesAboutPastEventsEnd(t *testing.T) {
 				expect(recent.Window, true)
 				expect(time.Second, false)
 			}
+			expectMetric := func(want int) {
+				t.Helper()
+				rec := httptest.NewRecorder()
+				s.metricsHandler().ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+				if line := fmt.Sprintf("holdfast_trouble{id=%q,severity=%q} %d\n", id, doctor.Kinds()[id], want); !strings.Contains(rec.Body.String(), line) {
+					t.Errorf("the metrics lack %s", line)
+				}
+			}
+			expectMetric(0)
+			c.happen(f, time.Now())
+			expectMetric(1)
 		})
 	}
 }
