@@ -20,7 +20,7 @@ import (
 
 const (
 	// samplesPerStep is how many samples all Samplers of a Survey take before the probability halves.
-	samplesPerStep = 2048
+	samplesPerStep = 1024
 	// commandCost is added to the size of each command, so that small ones are sampled too.
 	commandCost = 64
 	// argsPerSample is how many arguments take as long to parse as one sample to record.

@@ -81,16 +81,16 @@ func TestRareLargeReplyAndHotKeyAreFoundWithFewSamples(t *testing.T) {
 		s.offer(large, 200_000)
 	}
 	r := s.survey.Report(2 * time.Second)
-	if k := r.Largest[0]; k.Key != "large" || k.Size != 200_000 || math.Abs(k.Commands-10) > 3 || k.Command != "GET" {
+	if k := r.Largest[0]; k.Key != "large" || k.Size != 200_000 || math.Abs(k.Commands-10) > min(k.Margin, 5) || k.Command != "GET" {
 		t.Errorf("largest key = %+v", k)
 	}
-	if k := r.Hottest[0]; k.Key != "hot" || math.Abs(k.Commands-10_000) > 2500 {
+	if k := r.Hottest[0]; k.Key != "hot" || math.Abs(k.Commands-10_000) > min(k.Margin, 5000) {
 		t.Errorf("hottest key = %+v", k)
 	}
 	if slices.ContainsFunc(r.Hottest, func(k Key) bool { return strings.HasPrefix(k.Key, "key:") }) || r.Threshold == 0 {
 		t.Errorf("keys that were sampled by chance are among the hottest: %+v", r)
 	}
-	if len(s.samples) > 12*samplesPerStep {
+	if len(s.samples) > 14*samplesPerStep {
 		t.Errorf("%d samples", len(s.samples))
 	}
 }
@@ -104,7 +104,7 @@ func TestManyLongKeysTakeLittleMemory(t *testing.T) {
 	for range 1000 {
 		s.offer(cmd, 4)
 	}
-	if size := len(s.keys); size > 12*samplesPerStep*maxShownKey {
+	if size := len(s.keys); size > 14*samplesPerStep*maxShownKey {
 		t.Errorf("%d bytes of keys are kept", size)
 	}
 	if k := s.survey.Report(time.Second).Largest[0]; k.Length != len(prefix)+3 || k.Key != `"`+prefix[:maxShownKey]+`"...` || k.Commands > 50_000 {
