@@ -202,6 +202,6 @@ func BenchmarkCommandStats(b *testing.B) {
 		s.timedCommand = notChosen
 		s.chooseTimedCommand() // in startStopwatch
 		s.chooseTimedCommand() // in forward
-		s.backend.commands.latencyOf(s.timedCommand).Add(600 * time.Microsecond)
+		s.backend.commands.addLatency(s.timedCommand, 600*time.Microsecond)
 	}
 }
