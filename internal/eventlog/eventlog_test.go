@@ -134,3 +134,9 @@ func TestRestartDuringReloadIsListedOnce(t *testing.T) {
 	successor.Add(restart(0), restart(1), restart(2), restart(5), restart(6))
 	expect(t, &successor, "restart a 0", "restart a 1", "restart a 5", "restart a 6")
 }
+
+func TestDescriptionOmitsTheRemedy(t *testing.T) {
+	if got, want := (Event{Trouble: "replica-down", Text: "a is down; start it"}).Description(), "[replica-down] a is down"; got != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

@@ -3,15 +3,18 @@ package eventlog
 import (
 	"fmt"
 	"io"
+	"strings"
 	"text/tabwriter"
 
 	"holdfast/legible"
 )
 
-// Description returns the text of e, after the id of its trouble if it has one.
+// Description returns the text of e. For a trouble, that is its id and the problem, without the
+// remedy that follows a semicolon.
 func (e Event) Description() string {
 	if e.Trouble != "" {
-		return fmt.Sprintf("[%s] %s", e.Trouble, e.Text)
+		problem, _, _ := strings.Cut(e.Text, "; ")
+		return fmt.Sprintf("[%s] %s", e.Trouble, problem)
 	}
 	return e.Text
 }
