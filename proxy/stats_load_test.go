@@ -153,7 +153,6 @@ func TestLoadIncludesErrorsOfHoldfast(t *testing.T) {
 }
 
 func TestLoadOfTunnelHasNoCommands(t *testing.T) {
-	skipIfTLS(t)
 	env := newTestEnv(t, startRedis(t).Addr, withTunnelMode)
 	want := clientload.Rates{Connections: 1}
 	env.dial().exchange(&want, "CLIENT SETNAME unseen", "PING")
