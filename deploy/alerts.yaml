@@ -492,7 +492,7 @@ groups:
           summary: "{{ $labels.instance }}: No listener accepts clients on a virtual address"
       - alert: HoldfastWritesMaybeLost
         expr: holdfast_trouble{id="writes-maybe-lost"} > 0
-        for: 5m
+        for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: A failover or a restart of the master may have lost acknowledged writes"

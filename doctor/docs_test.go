@@ -134,7 +134,7 @@ var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certif
 
 // pastEventIDs are the troubles that end recent.Window after their event, so their alerts cannot wait
 // that long.
-var pastEventIDs = []ID{"clients-turned-away", "data-lost", "lineage-broken", "log-dropped", "reply-unexpected", "vip-alarm", "vip-failure", "vip-rejected", "writes-unreplicated"}
+var pastEventIDs = []ID{"clients-turned-away", "data-lost", "lineage-broken", "log-dropped", "reply-unexpected", "vip-alarm", "vip-failure", "vip-rejected", "writes-maybe-lost", "writes-unreplicated"}
 
 // alertingIDs returns the sorted IDs of the warning and critical troubles of a running holdfast.
 func alertingIDs() []ID {

@@ -490,6 +490,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: No listener accepts clients on a virtual address"
+      - alert: HoldfastWritesMaybeLost
+        expr: holdfast_trouble{id="writes-maybe-lost"} > 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: A failover or a restart of the master may have lost acknowledged writes"
       - alert: HoldfastWritesRefused
         expr: holdfast_trouble{id="writes-refused"} > 0
         for: 30s
