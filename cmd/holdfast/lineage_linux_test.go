@@ -230,3 +230,27 @@ func TestMasterThatIsDownDuringAReloadIsChecked(t *testing.T) {
 	noError(t, <-reloaded)
 	env.wantRefused()
 }
+
+func TestEveryRestartGetsAVerdict(t *testing.T) {
+	for name, c := range map[string]struct {
+		args []string
+		data redistest.RestartMode
+		want string
+	}{
+		"empty":       {nil, redistest.WipeData, "unknown whether writes were lost: the master restarted empty, and had "},
+		"append-only": {[]string{"--appendonly", "yes"}, redistest.KeepData, "unknown whether writes were lost: the master restarted without its replication id"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			env := newRestartEnv(t, "warn", c.args...)
+			env.crash(c.data)
+			noError(t, env.Await(t.Context(), func() error {
+				status, _ := env.RunCommand(t.Context(), "status")
+				history, _ := env.RunCommand(t.Context(), "history")
+				if !strings.Contains(status, "the restart of "+env.master.Addr) || !strings.Contains(status, c.want) || !strings.Contains(history, c.want) {
+					return fmt.Errorf("want %q in both:\n%s\n%s", c.want, status, history)
+				}
+				return nil
+			}))
+		})
+	}
+}

@@ -185,7 +185,7 @@ func (l *Ledger) compare(p *pendingVerdict, info nodeinfo.Info) {
 	}
 }
 
-const reasonReload = "holdfast was reloaded at about the same time"
+const reasonReload = "holdfast was reloaded at that time, or its old process still had clients"
 
 func compareKeys(before, after int64) string {
 	if before < 0 || after < 0 {

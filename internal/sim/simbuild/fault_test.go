@@ -9,7 +9,7 @@ import (
 )
 
 // numFaults makes it deliberate to delete a fault. If the code has changed, rewrite the fault instead.
-const numFaults = 125
+const numFaults = 128
 
 func TestEveryFaultApplies(t *testing.T) {
 	const root = "../../.."
