@@ -145,6 +145,7 @@ func TestEmptyRestartIsListedAndKeepsItsNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	restart := p.awaitEvents(t, 1, eventlog.Restart, hasVerdict)
+	p.awaitStatus(t, "the cached status has the loss", func(st health.Status) bool { return st.Masters[0].Losses == 1 })
 	want := findTrouble(p.status(t), "data-lost")
 	if want.About != restarted.Addr || restart[0].About != restarted.Addr {
 		t.Fatalf("the trouble %+v and the event %+v should be about %s", want, restart[0], restarted.Addr)
