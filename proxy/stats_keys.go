@@ -113,12 +113,21 @@ func (l *loop) replySample(u *upstream, last []byte, streamed bool) keysample.Re
 func (l *loop) sampleReply(u *upstream, last []byte, streamed bool) {
 	s, reply := u.session, l.replySample(u, last, streamed)
 	e, cmd := s.pending.Current(), s.pending.CurrentCommand()
+	earlier, _ := s.state.Queued() // if one of them changes the connection state
 	switch p := l.keys.Draw(len(cmd) + reply.Size); {
 	case p == 0 || e.IsInternal() || len(cmd) == 0:
 	case e.Kind == command.Exec:
 		var queued []byte
-		s.state.AllQueued(func(cmd []byte) bool { queued = append(queued, cmd...); return true })
-		l.keys.Exec(keysample.Scope{Master: s.backend.master.index, DB: s.state.DB()}, p, queued, &reply)
+		numCounted, stateful := 0, false
+		s.state.AllQueued(func(cmd []byte) bool {
+			if stateful = stateful || command.KindOf(resp.Name(cmd)).Stateful(); !stateful {
+				numCounted++
+			}
+			queued = append(queued, cmd...)
+			return true
+		})
+		l.keys.Exec(keysample.Scope{Master: s.backend.master.index, DB: s.state.DB()}, p, queued, numCounted, &reply)
+	case len(earlier) > 0: // it counts with the EXEC, because finding its database takes a pass over the transaction
 	default:
 		l.keys.Command(l.keyScope(s), p, cmd, &reply)
 	}

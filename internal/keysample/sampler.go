@@ -121,14 +121,17 @@ func (s *Sampler) Command(scope Scope, probability float64, cmd []byte, reply *R
 }
 
 // Exec records the reply to an EXEC for which Draw has returned probability. queued has the commands of
-// the transaction.
-func (s *Sampler) Exec(scope Scope, probability float64, queued []byte, reply *Reply) {
-	for _, size := range reply.elementSizes() {
+// the transaction, of which the first numCounted were offered when they were queued. Each result is kept
+// only as often as a command of its own would be, or one long transaction would use up all samples.
+func (s *Sampler) Exec(scope Scope, probability float64, queued []byte, numCounted int, reply *Reply) {
+	for i, size := range reply.elementSizes() {
 		var cmd []byte
 		if cmd, queued = NextCommand(queued); cmd == nil {
 			return
 		}
-		s.record(scope, probability, cmd, &Reply{Size: size}, false)
+		if own := min(probability, s.probability(len(cmd)+size)); s.random.Float64()*probability < own {
+			s.record(scope, own, cmd, &Reply{Size: size}, i >= numCounted)
+		}
 		scope.DB = s.SelectedDB(scope.DB, cmd)
 	}
 }

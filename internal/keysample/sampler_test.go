@@ -181,3 +181,42 @@ func TestTextFitsTheTerminal(t *testing.T) {
 		t.Errorf("text for 80 columns and 24 rows:\n%s", &text)
 	}
 }
+
+func TestLongTransactionsLeaveSamplesForOtherKeys(t *testing.T) {
+	const members = 16_000
+	var queued []byte
+	for i := range members {
+		queued = append(queued, request("GET", fmt.Sprint("member:", i))...)
+	}
+	reply := []byte(fmt.Sprint("*", members, "\r\n", strings.Repeat("$-1\r\n", members)))
+	s := newSampler(1)
+	for range 4 {
+		if p := s.Draw(len(reply)); p > 0 {
+			s.Exec(Scope{}, p, queued, members, &Reply{Size: len(reply), Whole: reply})
+		}
+	}
+	for range 20_000 {
+		s.offer(request("GET", "hot"), 5)
+	}
+	r := s.survey.Report(time.Second)
+	if len(r.Hottest) == 0 || r.Hottest[0].Key != "hot" || math.Abs(r.Hottest[0].Commands-20_000) > 4000 {
+		t.Errorf("hottest keys: %+v, want hot with about 20000 commands", r.Hottest)
+	}
+	if oneSample := 1 / s.probability(0); r.Threshold < oneSample {
+		t.Errorf("the threshold is %v, although one sample stands for %v commands", r.Threshold, oneSample)
+	}
+}
+
+func TestKeysThatDifferAtTheEndDifferInANarrowTerminal(t *testing.T) {
+	for _, otherDB := range []int{0, 1} {
+		keys := []Key{{Key: "myapp:cache:product:details:by-id:1234", Master: "mymaster"}, {Key: "myapp:cache:product:99", Master: "mymaster", DB: otherDB}}
+		var text strings.Builder
+		if err := (Report{Hottest: keys, Largest: keys}).WriteText(&text, 80, 24); err != nil {
+			t.Fatal(err)
+		}
+		want := map[int]string{0: " myapp:cache:product:99\n", 1: "t:99\n"}[otherDB]
+		if got := text.String(); !strings.Contains(got, ":1234\n") || !strings.Contains(got, want) || !strings.Contains(got, "mymaster") {
+			t.Errorf("text for 80 columns:\n%s", got)
+		}
+	}
+}

@@ -47,7 +47,7 @@ func NewSurvey(masters []Master, samplers int, seed uint64) *Survey {
 type Report struct {
 	Seconds float64 `json:"seconds"` // how long keys were sampled
 	Hottest []Key   `json:"hottest"` // by commands per second; only keys with enough samples
-	// Threshold is the highest estimate of commands per second that had too few samples for Hottest.
+	// Threshold is the rate of commands below which a key may have too few samples for Hottest.
 	Threshold float64  `json:"threshold"`
 	Largest   []Key    `json:"largest"` // by size
 	Notes     []string `json:"notes"`   // which commands could not be sampled
@@ -69,6 +69,9 @@ type Key struct {
 // isReliable reports whether an estimate is more than chance. Among 100,000 keys that are equally busy,
 // some get several samples, each of which may stand for hundreds of commands.
 func isReliable(commands, margin float64) bool { return margin <= 0.75*commands }
+
+// minReliableSamples is how many samples of a high weight isReliable needs.
+const minReliableSamples = 8
 
 // listLength is the number of keys in each list of a Report.
 const listLength = 20
@@ -98,6 +101,9 @@ func (survey *Survey) Report(elapsed time.Duration) Report {
 		return keys
 	}
 	report := Report{Seconds: round(seconds), Notes: []string{}, Largest: list(func(t *total) float64 { return float64(t.size) })}
+	if weight := 1 / survey.sparsest().probability(0); weight > 1 { // a key may also have got no sample at all
+		report.Threshold = round(minReliableSamples * weight / seconds)
+	}
 	totals = slices.DeleteFunc(totals, func(t total) bool {
 		reliable := isReliable(t.commands, t.margin())
 		if !reliable {
@@ -142,12 +148,17 @@ func (survey *Survey) totals() []total {
 	}
 	// A key whose samples all come from the start would look exact, although later commands may have
 	// been missed. So allow for one more sample, at the lowest probability.
-	sparsest := slices.MaxFunc(survey.Samplers, func(a, b *Sampler) int { return cmp.Compare(a.meanGap, b.meanGap) })
+	sparsest := survey.sparsest()
 	for i := range totals {
 		weight := 1 / sparsest.probability(totals[i].size)
 		totals[i].variance += weight * (weight - 1)
 	}
 	return totals
+}
+
+// sparsest returns the Sampler with the lowest probability.
+func (survey *Survey) sparsest() *Sampler {
+	return slices.MaxFunc(survey.Samplers, func(a, b *Sampler) int { return cmp.Compare(a.meanGap, b.meanGap) })
 }
 
 // highest returns the totals with the highest values. Of equal ones, it prefers those with more traffic.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 
 	"holdfast/internal/units"
@@ -28,7 +29,7 @@ func (r Report) WriteText(w io.Writer, columns, rows int) error {
 		if rows > 0 {
 			n = max((rows-len(lines))/2-2, 1) // each list has an empty line and headings
 		}
-		lines = append(lines, formatLists(r.Hottest[:min(n, len(r.Hottest))], r.Largest[:min(n, len(r.Largest))])...)
+		lines = append(lines, formatLists(r.Hottest[:min(n, len(r.Hottest))], r.Largest[:min(n, len(r.Largest))], columns)...)
 	}
 	var text strings.Builder
 	for _, line := range lines {
@@ -38,10 +39,10 @@ func (r Report) WriteText(w io.Writer, columns, rows int) error {
 	return err
 }
 
-func formatLists(hottest, largest []Key) (lines []string) {
+func formatLists(hottest, largest []Key, columns int) (lines []string) {
 	var table [][]string
 	add := func(title string, keys []Key) {
-		table = append(table, nil, []string{"commands/s", "+/-", "bytes/s", "size", "command", "master", "db", title})
+		table = append(table, nil, []string{firstHeading, "+/-", "bytes/s", "size", "command", "master", "db", title})
 		for _, k := range keys {
 			table = append(table, []string{
 				units.Rate(k.Commands), units.Count(uint64(math.Round(k.Margin))), units.Bytes(uint64(k.Bytes)), units.Bytes(uint64(k.Size)),
@@ -60,15 +61,37 @@ func formatLists(hottest, largest []Key) (lines []string) {
 			widths[i] = max(widths[i], len(cells[i]))
 		}
 	}
+	// A terminal needs its width for the keys.
+	oneScope := columns > 0 && !slices.ContainsFunc(slices.Concat(hottest, largest), func(k Key) bool { return k.Master != largest[0].Master || k.DB != largest[0].DB })
 	for _, cells := range table {
 		line := ""
 		for i, cell := range cells {
-			if i < len(widths) {
-				cell = fmt.Sprintf("%*s  ", widths[i], cell)
+			switch {
+			case oneScope && (i == masterColumn || i == masterColumn+1):
+			case i < len(widths):
+				line += fmt.Sprintf("%*s  ", widths[i], cell)
+			case oneScope && cells[0] == firstHeading:
+				line += fmt.Sprintf("%s (%s, db %d)", cell, legible.Line(largest[0].Master), largest[0].DB)
+			default:
+				line += shortenKey(cell, columns-len(line))
 			}
-			line += cell
 		}
 		lines = append(lines, line)
 	}
 	return lines
+}
+
+const (
+	firstHeading = "commands/s"
+	masterColumn = 5 // followed by the database
+)
+
+// shortenKey fits a key into fewer than this many columns, if that is positive. It cuts the middle,
+// because keys usually differ at the end.
+func shortenKey(key string, columns int) string {
+	runes, short := []rune(key), key
+	for keep := min(len(runes), columns); keep > 0 && units.Truncate(short, columns) != short; keep-- {
+		short = string(runes[:keep/3]) + "..." + string(runes[len(runes)-(keep-keep/3):])
+	}
+	return short
 }
