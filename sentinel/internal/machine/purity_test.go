@@ -13,8 +13,8 @@ import (
 
 func TestMachineHasNoNetworkClockOrGoroutine(t *testing.T) {
 	allowed := strings.Fields(`cmp context errors fmt maps math slices strconv strings sync/atomic time
-		holdfast/config holdfast/durations holdfast/internal/nodeinfo holdfast/internal/plural holdfast/internal/recent holdfast/internal/replicalimit`)
-	forbidden := regexp.MustCompile(`^(time\.(Now|Since|Until|Sleep|After|Tick|New)|context\.With|nodeinfo\.(Query|ConfigGet))`)
+		holdfast/config holdfast/durations holdfast/internal/loss holdfast/internal/nodeinfo holdfast/internal/plural holdfast/internal/recent holdfast/internal/replicalimit`)
+	forbidden := regexp.MustCompile(`^(time\.(Now|Since|Until|Sleep|After|Tick|New)|context\.With|nodeinfo\.(Query|ConfigGet)|loss\.(Ledger|Counter))`)
 	files, _ := filepath.Glob("*.go")
 	for _, name := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 		file, err := parser.ParseFile(token.NewFileSet(), name, nil, 0)
