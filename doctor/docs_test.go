@@ -132,8 +132,7 @@ func alertName(id ID) string {
 // doctorOnlyIDs are the troubles that a running holdfast never reports, so no alert could fire.
 var doctorOnlyIDs = []ID{"announce-misdirected", "announce-unreachable", "certificate-mismatch", "checks-skipped", "listener-failed", "request-forbidden", "sentinel-is-holdfast", "vip-bypassed"}
 
-// pastEventIDs are the troubles that end recent.Window after their event, so their alerts cannot wait
-// that long.
+// pastEventIDs are the troubles that end recent.Window after their event, so their alerts fire at once.
 var pastEventIDs = []ID{"clients-turned-away", "data-lost", "lineage-broken", "log-dropped", "reply-unexpected", "vip-alarm", "vip-failure", "vip-rejected", "writes-maybe-lost", "writes-unreplicated"}
 
 // alertingIDs returns the sorted IDs of the warning and critical troubles of a running holdfast.
@@ -187,7 +186,7 @@ func checkWithPromtool(t *testing.T) {
 		values := "0x40 1x40"
 		labels, summary := fmt.Sprintf("severity: %s, id: %s", severities[id], id), ": "+readDocSections(t)[id].summary
 		if slices.Contains(pastEventIDs, id) { // one event in the first minute, and another after 12 minutes
-			values = fmt.Sprintf("0 1x%d 0x27 1x%[1]d 0", recent.Window/(15*time.Second)-1)
+			values = fmt.Sprintf("0 1x%d 0x7 1x%[1]d 0", recent.Window/(15*time.Second)-1)
 			expected += fmt.Sprintf("      - {eval_time: 2m, alertname: %s, exp_alerts: [{exp_labels: {%s}, exp_annotations: {summary: %q}}]}\n", alertName(id), labels, summary)
 		}
 		tests += fmt.Sprintf("      - {series: 'holdfast_trouble{id=\"%s\"}', values: '%s'}\n", id, values)

@@ -20,7 +20,7 @@ type History struct {
 }
 
 // RecentIncrease returns how much the named counter has grown since it last stayed constant for
-// five minutes. The first value seen is the baseline.
+// ten minutes. The first value seen is the baseline.
 func (h *History) RecentIncrease(now time.Time, name string, total uint64) uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

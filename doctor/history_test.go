@@ -51,7 +51,7 @@ func TestRecentIncreaseIgnoresBaselineAndOldGrowth(t *testing.T) {
 	for _, step := range []struct {
 		elapsed     time.Duration
 		total, want uint64
-	}{{0, 7, 0}, {time.Second, 9, 2}, {time.Minute, 9, 2}, {4 * time.Minute, 10, 3}, {8 * time.Minute, 10, 3}, {10 * time.Minute, 10, 0}, {11 * time.Minute, 12, 2}} {
+	}{{0, 7, 0}, {time.Second, 9, 2}, {time.Minute, 9, 2}, {4 * time.Minute, 10, 3}, {13 * time.Minute, 10, 3}, {15 * time.Minute, 10, 0}, {16 * time.Minute, 12, 2}} {
 		if got := h.RecentIncrease(began.Add(step.elapsed), "x", step.total); got != step.want {
 			t.Errorf("after %v: increase = %d, want %d", step.elapsed, got, step.want)
 		}

@@ -4,8 +4,8 @@ package recent
 
 import "time"
 
-// Window is how long an event is reported.
-const Window = 5 * time.Minute
+// Window is how long an event is reported. The alerts of earlier releases fire after five minutes.
+const Window = 10 * time.Minute
 
 // Includes reports whether an event at the given time is still reported. The zero time is not.
 func Includes(now, at time.Time) bool { return !at.IsZero() && now.Sub(at) <= Window }
