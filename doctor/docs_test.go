@@ -174,7 +174,11 @@ func checkWithPromtool(t *testing.T) {
 	tests := "evaluation_interval: 15s\ntests:\n  - interval: 15s\n    input_series:\n" + headerInputSeries
 	expected := "    alert_rule_test:\n"
 	expectAlert := func(alert, labels, summary string) {
-		expected += fmt.Sprintf("      - {eval_time: 10m, alertname: %s, exp_alerts: []}\n", alert)
+		quietAt := "10m"
+		if slices.ContainsFunc(pastEventIDs, func(id ID) bool { return alertName(id) == alert }) {
+			quietAt = "11m" // between its two events
+		}
+		expected += fmt.Sprintf("      - {eval_time: %s, alertname: %s, exp_alerts: []}\n", quietAt, alert)
 		expected += fmt.Sprintf("      - {eval_time: 16m, alertname: %s, exp_alerts: [{exp_labels: {%s}, exp_annotations: {summary: %q}}]}\n", alert, labels, summary)
 	}
 	expectAlert("HoldfastCommandsExpired", "severity: critical, master: main, reason: expired",

@@ -45,7 +45,7 @@ func (s Snapshot) checkMaster(l *troubleList, traffic proxy.MasterStats) {
 	}
 	if recent.Includes(s.Now, m.LastLoss.At) {
 		l.add("data-lost", traffic.Name, m.LastLoss.Node, "master %s restarted with an older or empty data set (%s since holdfast started), most recently on %s at %s; restore a backup if you need the lost data",
-			traffic.Name, plural.Count(m.Losses, "time"), m.LastLoss.Node, m.LastLoss.At.UTC().Format("15:04:05 MST"))
+			traffic.Name, plural.Count(m.Losses, "time"), m.LastLoss.Node, m.LastLoss.At.Format("15:04:05 MST"))
 	}
 	for _, trouble := range m.Troubles {
 		if trouble.Kind == "failover-unsafe" {

@@ -46,6 +46,11 @@ func (s *Server) recordFailovers(stats sentinel.Stats, traffic proxy.Stats) {
 					At: v.At, Kind: eventlog.Restart, Master: m.Name, About: v.To, Failover: v.Failover, Verdict: &v,
 					Text: fmt.Sprintf("master %s: %s restarted", m.Name, v.To),
 				})
+			} else if v.Failover == 0 { // an earlier release has seen the outage begin, or there was none
+				s.sources.History.Add(eventlog.Event{
+					At: v.At, Kind: eventlog.Failover, Master: m.Name, From: v.From, To: v.To, Verdict: &v,
+					Text: fmt.Sprintf("master %s: %s -> %s", m.Name, v.From, v.To),
+				})
 			}
 		}
 	}

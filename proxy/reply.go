@@ -65,7 +65,9 @@ func (l *loop) processReply(u *upstream, frame []byte) bool {
 	}
 	l.recordReply(s, frame)
 	s.out.needsAck = mode == streamNone && s.replyNeedsAck(frame, false) // must be decided before an EXEC clears the transaction state
-	l.countWritesOfReply(u, e, frame)
+	if mode == streamNone {
+		l.countWritesOfReply(u, frame, s.out.needsAck)
+	}
 	if e.MayHaveRun && s.out.replyEffect == command.ResultEmpty {
 		s.out.replyEffect = command.ResultTaken // no error may say that it changed nothing
 	}

@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"bytes"
+	"strconv"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -8,7 +10,6 @@ import (
 	"holdfast/config"
 	"holdfast/internal/loss"
 	"holdfast/proxy/command"
-	"holdfast/proxy/internal/inflight"
 	"holdfast/resp"
 	"holdfast/sentinel"
 )
@@ -22,42 +23,44 @@ func mayStore(r *command.Route) bool {
 }
 
 // writesOfReply returns how many writes the reply to the current command acknowledges. reply may be only
-// its beginning, or empty.
-func (s *session) writesOfReply(e *inflight.Entry, reply []byte) (n int) {
-	isNull := len(reply) > 0 && resp.IsNull(reply)
-	switch m := s.backend.master; {
-	case e.StoresNothing(), len(reply) > 0 && reply[0] == '-':
-	case e.Kind == command.Exec && !isNull:
+// its beginning.
+func (s *session) writesOfReply(reply []byte) (n int) {
+	switch m, e := s.backend.master, s.pending.Current(); {
+	case e.StoresNothing(), reply[0] == '-':
+	case e.Kind == command.Exec && !resp.IsNull(reply):
 		retained := s.state.AllQueued(func(cmd []byte) bool {
 			if r := m.route(cmd); mayStore(&r) {
 				n++
 			}
 			return true
 		})
-		if !retained {
-			s.backend.writes.AddUnparsed()
+		if retained {
+			return n
 		}
+		header, _, _ := bytes.Cut(reply, []byte("\r"))
+		if numResults, err := strconv.Atoi(string(header[1:])); err == nil && reply[0] == '*' {
+			return numResults
+		}
+		s.backend.writes.AddUnparsed()
 	case e.Kind != command.Plain && e.Kind != command.Script, s.state.InMulti():
 	case len(s.pending.CurrentCommand()) == 0:
 		return 1
 	default:
-		if r := m.route(s.pending.CurrentCommand()); mayStore(&r) && !(r.Blocks && isNull) {
+		if r := m.route(s.pending.CurrentCommand()); mayStore(&r) && !(r.Blocks && resp.IsNull(reply)) {
 			return 1
 		}
 	}
-	return n
+	return 0
 }
 
-// countWritesOfReply counts the writes of a complete reply, or of the end of a streamed one, for which
-// frame is nil. With acknowledge, they count when the reply is released.
-func (l *loop) countWritesOfReply(u *upstream, e *inflight.Entry, frame []byte) {
+// countWritesOfReply counts the writes of a reply, or of the beginning of a streamed one. Those of a reply
+// that needs confirmation count when it is released.
+func (l *loop) countWritesOfReply(u *upstream, reply []byte, needsAck bool) {
 	switch s := u.session; {
-	case s.listener.cfg.Acknowledge != config.AckMaster:
-		if s.out.needsAck {
-			u.replyWrites = s.writesOfReply(e, frame)
-		}
-	case !u.staleMaster || frame == nil: // see isStaleWriteReply
-		l.countWrites(u.backend, s.writesOfReply(e, frame))
+	case needsAck:
+		u.replyWrites = s.writesOfReply(reply)
+	case s.listener.cfg.Acknowledge == config.AckMaster && !u.staleMaster: // see isStaleWriteReply
+		l.countWrites(u.backend, s.writesOfReply(reply))
 	}
 }
 

@@ -270,8 +270,8 @@ func (l *loop) streamSessionReply(u *upstream, partial []byte) {
 		u.streamMode = l.chooseStreamMode(u, partial)
 		if u.streamMode == streamReply {
 			l.recordReply(s, partial)
-			if s.replyNeedsAck(partial, true) {
-				u.replyWrites = s.writesOfReply(s.pending.Current(), partial)
+			needsAck := s.replyNeedsAck(partial, true)
+			if l.countWritesOfReply(u, partial, needsAck); needsAck {
 				l.bufferUnconfirmed(s, nil)
 			}
 			if s.pending.Current().Inspect {

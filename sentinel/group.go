@@ -14,6 +14,7 @@ import (
 
 	"holdfast/config"
 	"holdfast/internal/borrowed"
+	"holdfast/internal/loss"
 	"holdfast/node"
 	"holdfast/sentinel/internal/machine"
 	"holdfast/sentinel/internal/resolve"
@@ -254,11 +255,15 @@ func (g *Group) Lineages() map[string]Lineage {
 	return all
 }
 
-// InheritLineages restores the Lineages of a predecessor. It must be called before Run.
+// InheritLineages restores the Lineages of a predecessor. It must be called before Run, and after the
+// ledgers have inherited their state.
 func (g *Group) InheritLineages(all map[string]Lineage) {
 	for name, l := range all {
 		if t := g.trackers[name]; t != nil {
 			t.snapshot.Store(t.machine.Step(time.Now(), l).Snapshot)
+			// Release 6eed6d8 has no ledger to pass on.
+			last := l.Accepted
+			t.ledger.Inherit(loss.State{Master: loss.Master{Address: last.Address, RunID: last.RunID, PrevID: last.PrevID, Keys: last.Keys}})
 		}
 	}
 }

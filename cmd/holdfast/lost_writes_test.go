@@ -294,6 +294,8 @@ func TestVerdictCountsOnlyCommandsThatStoreData(t *testing.T) {
 				"MULTI,SET b 1,GET b,DEL b,EXEC,MULTI,SET b 1,DISCARD",                   // 2
 				"BLPOP q 0.01,RPUSH q x,BLPOP q 1,CONFIG GET save,SELECT 1",              // 2
 				"SET big " + strings.Repeat("x", 1<<20) + ",GET big,GETDEL big",          // 2
+				"MULTI,SET big " + strings.Repeat("x", 2<<20) + ",GET big,DEL big,EXEC",  // 3, because it is not retained
+				"MULTI,SET big " + strings.Repeat("x", 2<<20) + ",DEL big,EXEC",          // 2
 			} {
 				cmds := strings.Split(pipeline, ",")
 				for _, cmd := range cmds {
@@ -306,8 +308,8 @@ func TestVerdictCountsOnlyCommandsThatStoreData(t *testing.T) {
 				}
 			}
 			env.Nodes[0].Kill()
-			if v, _ := env.awaitVerdict(0); v.AtMost != 9 {
-				t.Errorf("verdict: %v; want at most 9", v)
+			if v, _ := env.awaitVerdict(0); v.AtMost != 14 {
+				t.Errorf("verdict: %v; want at most 14", v)
 			}
 			if v, _ := env.awaitVerdict(1); v.Lost != loss.None {
 				t.Errorf("verdict of the holdfast without writes: %v", v)

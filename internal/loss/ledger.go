@@ -177,7 +177,7 @@ func (l *Ledger) compare(p *pendingVerdict, info nodeinfo.Info) {
 	case h.ID == "":
 		p.Reason = "the master reports no replication id"
 	case l.checkpoints.hasStream(h.PrevID):
-		p.Reason = "its data is older than the first offset that holdfast has read" + compareKeys(old.Keys, info.Keys)
+		p.Reason = "the new master lacks data from before holdfast's last start, reload or change of master"
 	case p.Restart:
 		p.Reason = "the master restarted without its replication id, as it does with appendonly or without replicas" + compareKeys(old.Keys, info.Keys)
 	default:
@@ -250,9 +250,12 @@ func (l *Ledger) State() State {
 	return l.state
 }
 
-// Inherit takes over the State of a predecessor. It must be called before Serve.
+// Inherit takes over the State of a predecessor, unless the Ledger knows a master. It must be called before
+// Serve.
 func (l *Ledger) Inherit(s State) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.state, l.inherited = s, s.Master.Address != ""
+	if l.state.Master.Address == "" {
+		l.state, l.inherited = s, s.Master.Address != ""
+	}
 }

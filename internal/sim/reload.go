@@ -63,9 +63,9 @@ func (p *process) takeOver(old *process) bool {
 	p.proxy.InheritCursors(old.proxy.Cursors())
 	p.proxy.InheritClocks(old.proxy.Clocks())
 	p.group.Inherit(old.group.Choices())
+	p.group.Tracker(masterName).Ledger().Inherit(old.group.Tracker(masterName).Ledger().State())
 	p.group.InheritLineages(old.group.Lineages())
 	p.group.InheritFailovers(old.group.FailoverRecords())
-	p.group.Tracker(masterName).Ledger().Inherit(old.group.Tracker(masterName).Ledger().State())
 	p.startTracker()
 	ok, wait := p.verifyMasters(before)
 	for start := time.Now(); wait && time.Since(start) < verifyTimeout; ok, wait = p.verifyMasters(before) {

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -113,6 +114,14 @@ func reloadDuringFailover(t *testing.T, tree, release binary) {
 			must(t, d.holdfast.AwaitReady(t.Context()))
 			for _, check := range checks {
 				check()
+			}
+			if binaries[0].release == "6eed6d8" { // 8f31a87 does not tell which master it has served
+				must(t, d.holdfast.Await(t.Context(), func() error {
+					if _, history, err := d.holdfast.Get(t.Context(), "/history"); err != nil || strings.Count(history, `"lost"`) != 1 || !strings.Contains(history, "reloaded at that time") {
+						return fmt.Errorf("want one verdict of unknown in %s (%v)", history, err)
+					}
+					return nil
+				}))
 			}
 			d.stop()
 		})

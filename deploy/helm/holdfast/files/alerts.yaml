@@ -129,7 +129,7 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: Clients were rejected in the last 5 minutes"
+          summary: "{{ $labels.instance }}: Clients were rejected in the last 10 minutes"
       - alert: HoldfastClientsUnattached
         expr: holdfast_trouble{id="clients-unattached"} > 0
         for: 5m
@@ -189,7 +189,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: Log lines were dropped in the last 5 minutes"
+          summary: "{{ $labels.instance }}: Log lines were dropped in the last 10 minutes"
       - alert: HoldfastLoginRefused
         expr: holdfast_trouble{id="login-refused"} > 0
         for: 5m
@@ -459,13 +459,13 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: A VRRP conflict was detected in the last 5 minutes"
+          summary: "{{ $labels.instance }}: A VRRP conflict was detected in the last 10 minutes"
       - alert: HoldfastVipFailure
         expr: holdfast_trouble{id="vip-failure"} > 0
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: An operation on a virtual address failed in the last 5 minutes"
+          summary: "{{ $labels.instance }}: An operation on a virtual address failed in the last 10 minutes"
       - alert: HoldfastVipFault
         expr: holdfast_trouble{id="vip-fault"} > 0
         for: 5m
@@ -477,7 +477,7 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: VRRP advertisements were rejected in the last 5 minutes, so two machines may use the same address"
+          summary: "{{ $labels.instance }}: VRRP advertisements were rejected in the last 10 minutes, so two machines may use the same address"
       - alert: HoldfastVipUnfit
         expr: holdfast_trouble{id="vip-unfit"} > 0
         for: 5m
@@ -513,4 +513,4 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: holdfast refused writes in the last 5 minutes because replicas were too few or too far behind"
+          summary: "{{ $labels.instance }}: holdfast refused writes in the last 10 minutes because replicas were too few or too far behind"
