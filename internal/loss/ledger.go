@@ -26,6 +26,7 @@ type Ledger struct {
 	inherited   bool // state.Master comes from a predecessor, and this process has not served it
 	checkpoints checkpoints
 	servedSince time.Time // of the first checkpoint that state.Master can have
+	served      []string  // replication ids of the last masters
 	pending     []pendingVerdict
 }
 
@@ -152,7 +153,7 @@ func (l *Ledger) Serve(view, failover uint64, addr string, s Sample) {
 	}
 	if isOther || old.RunID == "" || l.inherited && continues {
 		l.state.Master, l.inherited = Master{Address: addr, RunID: s.Info.RunID, PrevID: s.Info.History.PrevID, Keys: -1}, false
-		l.servedSince = s.Mark.at
+		l.servedSince, l.served = s.Mark.at, append(l.served[max(len(l.served)+1-maxVerdicts, 0):], s.Info.History.ID)
 	}
 	l.state.Master.Address, l.state.Failover = addr, failover
 	l.record(s)
@@ -161,6 +162,12 @@ func (l *Ledger) Serve(view, failover uint64, addr string, s Sample) {
 // compare finds the last checkpoint that a new master has, or the reason why there is none.
 func (l *Ledger) compare(p *pendingVerdict, info nodeinfo.Info) {
 	h, old := info.History, l.state.Master
+	if h.ID != "" && slices.Contains(l.served, h.ID) && !l.checkpoints.hasStream(h.ID) {
+		// It brings back writes that the checkpoints leave out.
+		l.checkpoints = nil
+		p.Lost, p.Reason = Unknown, "two nodes have taken turns as master without replicating from each other"
+		return
+	}
 	if c, found := l.checkpoints.rewindTo(h); found {
 		if p.from = c; c.stream == h.PrevID && !c.at.Before(l.servedSince) {
 			p.keptOffset = h.PrevOffset

@@ -121,6 +121,13 @@ func TestVerdicts(t *testing.T) {
 		s.failOver("b", master("b", "a", 200, 200), "at most 2 writes")
 		s.failOver("c", master("c", "empty", 50, 50), "unknown")
 	})
+	runStory(t, "two masters take turns", func(s *story) {
+		s.failOver("b", master("b", "a", 100, 100), "none lost")
+		s.write(4)
+		s.failOver("a", master("a", "", 0, 100), "at most 4 writes")
+		s.failOver("b", master("b", "a", 100, 200), "taken turns")
+		s.failOver("a", master("a", "", 0, 100), "unknown")
+	})
 	runStory(t, "a restart between two probes", func(s *story) {
 		s.write(10)
 		if got := s.serve("a", master("a2", "a", 100, 100)); len(got) != 1 || !got[0].Restart || got[0].Failover != 0 || got[0].AtMost != 10 {
