@@ -10,6 +10,9 @@ import (
 	"holdfast/internal/testkit/suite"
 )
 
+// pageHistory matches the part of the page that is about the past.
+var pageHistory = regexp.MustCompile(`(?s)<h2>History</h2>.*?</table>`)
+
 // awaitOutputs waits until the text status, the page, /status and /metrics together match every
 // pattern in present and none in absent.
 func (p *process) awaitOutputs(t *testing.T, present, absent []string) {
@@ -18,7 +21,7 @@ func (p *process) awaitOutputs(t *testing.T, present, absent []string) {
 		_, all, _ := runCLI(t, "status", "-a", p.health)
 		for _, path := range []string{"/", "/status", "/metrics"} {
 			_, body, _ := p.Get(t.Context(), path)
-			all += body
+			all += pageHistory.ReplaceAllString(body, "")
 		}
 		var wrong []string
 		for i, pattern := range append(present[:len(present):len(present)], absent...) {
