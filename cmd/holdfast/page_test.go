@@ -76,6 +76,7 @@ func TestPageUpdatesLiveInABrowser(t *testing.T) {
 		s.Kill()
 	}
 	b.awaitText("sentinels-missing")
+	b.await(`document.querySelector(".history").innerText.includes("[sentinels-missing]")`) // once it has lasted a few seconds
 	wantTableUnchanged()
 	b.screenshot("broken")
 
@@ -98,7 +99,6 @@ func TestPageUpdatesLiveInABrowser(t *testing.T) {
 	b.awaitText("none waiting")
 	wantTableUnchanged()
 	b.await(`/failover\s+master Orders-eu: .* -> .*\n.*lost/.test(document.querySelector(".history").innerText)`)
-	b.await(`document.querySelector(".history").innerText.includes("[sentinels-missing]")`)
 	b.screenshot("after")
 
 	b.do("Log.disable", nil, nil) // connection errors are expected from here on
