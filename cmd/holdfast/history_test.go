@@ -62,7 +62,7 @@ func findTrouble(st health.Status, id doctor.ID) doctor.Trouble {
 
 func TestPastSurvivesReloads(t *testing.T) {
 	suite.Slow(t)
-	c := startCluster(t, redistest.Options{Replicas: 1})
+	c := startCluster(t, redistest.Options{Replicas: 1, Args: []string{"--enable-debug-command", "yes"}})
 	p := newProcess(t, c, "log: {slow_commands: 20ms}\n")
 	p.setFault(t, "none")
 	p.start(t, nil)
@@ -76,7 +76,7 @@ func TestPastSurvivesReloads(t *testing.T) {
 	failovers := failOver(1)
 	user := p.dial(t)
 	user.expect(t, "CLIENT SETNAME slow", "+OK")
-	user.expect(t, `EVAL "local t = redis.call('TIME') repeat local n = redis.call('TIME') until (n[1]-t[1])*1e6 + n[2]-t[2] > 30000 return 1" 0`, ":1")
+	user.expect(t, "DEBUG SLEEP 0.03", "+OK")
 	p.awaitStatus(t, "the clients have resumed", func(st health.Status) bool {
 		return st.Masters[0].Failovers[len(st.Masters[0].Failovers)-1].Clients != nil
 	})
@@ -104,7 +104,7 @@ func TestPastSurvivesReloads(t *testing.T) {
 	if got, want := findTrouble(after, "sentinels-few").Since, findTrouble(before, "sentinels-few").Since; !got.Equal(want) {
 		t.Errorf("the trouble began at %v, want %v", got, want)
 	}
-	if got := p.mustRun(t, "slowlog"); got != slow || !strings.Contains(got, "EVAL") {
+	if got := p.mustRun(t, "slowlog"); got != slow || !strings.Contains(got, "DEBUG") {
 		t.Errorf("slow log:\n%s\nwant:\n%s", got, slow)
 	}
 	if _, metrics, _ := p.Get(t.Context(), "/metrics"); !strings.Contains(metrics, fmt.Sprintf("holdfast_failovers_total{master=%q} 1\n", c.MasterName())) {
@@ -165,10 +165,10 @@ func TestEmptyRestartIsListedAndKeepsItsNode(t *testing.T) {
 
 // The bucket of the only sample reaches from 0.2 s to 0.5 s.
 func TestPercentilesOfOneCommandAreItsLatency(t *testing.T) {
-	p := startProcess(t, startCluster(t, redistest.Options{}), "")
+	p := startProcess(t, startCluster(t, redistest.Options{Args: []string{"--enable-debug-command", "yes"}}), "")
 	p.awaitReadyz(t, http.StatusOK, "ready")
 	user, start := p.dial(t), time.Now()
-	user.expect(t, `EVAL "local t = redis.call('TIME') repeat local n = redis.call('TIME') until (n[1]-t[1])*1e6 + n[2]-t[2] > 210000 return 1" 0`, ":1")
+	user.expect(t, "DEBUG SLEEP 0.211", "+OK")
 	took := time.Since(start).Seconds()
 	p.awaitStatus(t, "the command is counted", func(st health.Status) bool { return st.Masters[0].Latency.Commands == 1 })
 	m := p.status(t).Masters[0]
