@@ -29,7 +29,8 @@ export PATH := $(TOOLS):$(PATH):/usr/sbin:/sbin
 
 .PHONY: build install test test-full test-containers container-deps check lint format vet cross staticcheck shellcheck reference redis deps demo sim sim-faults bench chaos soak compare fuzz manifests image release clean
 
-COMPILE = CGO_ENABLED=0 go build -trimpath -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
+# Inlining in go-redis, which only doctor uses, would add 2.5 MB to the program.
+COMPILE = CGO_ENABLED=0 go build -trimpath -gcflags=github.com/redis/go-redis/...=-l -ldflags "-s -w -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 build:
 	$(COMPILE) -o $(PROGRAM) ./cmd/holdfast
