@@ -67,9 +67,12 @@ func TestSidecarSwitchesOverBeforeRedisStops(t *testing.T) {
 	if currentMaster(promoted) != promoted.ip {
 		promoted, replica = replica, promoted
 	}
-	// A StatefulSet first replaces the stopped pod. holdfast would fence a master that is left alone.
-	redisPod(t, "redis3", promoted.ip).containers["redis"].awaitOutput(t, "master_link_status:up", "redis-cli", "-a", password, "INFO", "replication")
-	w.replicated(t, 2)
+	// A StatefulSet first replaces the stopped pod. Here a new pod has a new address and the old Sentinel
+	// still counts, so a majority needs two. Without one, holdfast would fence the master.
+	for _, name := range []string{"redis3", "redis4"} {
+		redisPod(t, name, promoted.ip).containers["redis"].awaitOutput(t, "master_link_status:up", "redis-cli", "-a", password, "INFO", "replication")
+	}
+	w.replicated(t, 3)
 	replica.terminate(t, func(string) {})
 	w.awaitWrites(t)
 	if got := currentMaster(promoted); got != promoted.ip {
